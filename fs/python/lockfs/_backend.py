@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
+from ._ioctl import Lease
 from ._options import Options
 from ._status import Report
 from ._threads import Job
@@ -88,7 +89,10 @@ class File(Protocol):
 
 
 class Subscription(Protocol):
-    """Reports changes to a key's value and locks, and perhaps others."""
+    """Reports changes to a key's value and locks, and perhaps others.
+
+    One for DIRECTORY_LOCK reports those of all keys.
+    """
 
     def renew(self) -> None:
         """Ask to be told of the next change. Call it before each look at the key."""
@@ -114,6 +118,15 @@ class Directory(LockSource, Protocol):
 
     def read_value(self, path: str) -> bytes:
         """Read a value without its lock. A key without a file has an empty value."""
+
+    def read_listing(self, path: str) -> bytes:
+        """Return the text of .lock@nl,values, which is empty if the directory is missing."""
+
+    def query_lease(self) -> Lease | None:
+        """Return the host's lease, or None for a stand-in or a missing directory."""
+
+    def without_set_up(self) -> Directory:
+        """Like for_watch, but even the first use leaves the directory as it is. It never blocks."""
 
     def for_watch(self) -> Directory:
         """Return an object for the same keys that never creates the directory.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterator
 
 from ._backend import DIRECTORY_LOCK, Listener
@@ -58,6 +59,17 @@ class FakeDirectory:
                 report.above = [(".", holder) for holder in self._describe_holders(DIRECTORY_LOCK)]
             return report
 
+    def read_listing(self, path: str) -> bytes:
+        with self.mutex:
+            names = sorted(self.values.keys() - {DIRECTORY_LOCK})
+            return b"".join(self._describe_value(name) for name in names if self.values[name])
+
+    def query_lease(self) -> None:
+        return None
+
+    def without_set_up(self) -> FakeDirectory:
+        return self
+
     def for_watch(self) -> FakeDirectory:
         return self
 
@@ -96,7 +108,7 @@ class FakeDirectory:
             pass
         self._tell_holders(paths)
         for subscription in self.subscriptions:
-            if subscription.path in paths:
+            if subscription.path in paths or subscription.path == DIRECTORY_LOCK:
                 subscription.on_change()
 
     def try_grant(self, file: FakeFile) -> bool:
@@ -220,6 +232,15 @@ class FakeDirectory:
     def _describe_holders(self, path: str) -> list[Holder]:
         return [file.describe() for file in self._holders(path) if file.mode != "nl"]
 
+    def _describe_value(self, name: str) -> bytes:
+        line = b"value name=%s" % name.encode()
+        for file in self._holders(name):
+            if file.has_written and file.mode in WRITE_MODES and name not in self.invalid_paths:
+                holder = file.describe()
+                host = _escape(holder.host.encode())
+                line += b" host=%s pid=%d token=%d" % (host, holder.pid, holder.token)
+        return b"%s data=%s\n" % (line, _escape(self.values[name]))
+
 
 class FakeSemaphore(FakeDirectory):
     """Its requests wait in one queue, and move to that of a slot when they are granted."""
@@ -283,6 +304,10 @@ class _FakeSubscription:
     def close(self) -> None:
         with self._directory.mutex:
             self._directory.subscriptions.discard(self)
+
+
+def _escape(data: bytes) -> bytes:
+    return re.sub(rb"[ \n\\]", lambda match: b"\\%03o" % ord(match[0]), data)
 
 
 def _excludes(other: FakeFile, mode: str, waiter: FakeFile) -> bool:

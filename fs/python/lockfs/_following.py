@@ -1,13 +1,17 @@
-"""Follows something about a key through outages, for Locks.watch and Locks.observe.
+"""Follows a key or a directory through outages, for Locks.watch, Locks.observe and their plurals.
 
 All iterators that wait for the same thing share one _Follower, and so one stream. Its events only
 say when to look again. An iterator has nothing open while the body of the application's loop runs,
 so that can break, fork or take its time, and the next result is never stale.
+
+Only a directory's stream stays open for a moment longer. While there is one, the daemon remembers
+the members, and need not ask their hosts about all of them for each change.
 """
 
 from __future__ import annotations
 
 import copy
+import os
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator
@@ -18,6 +22,7 @@ from ._backend import Directory
 from ._dead_mount import dead_mounts
 from ._errors import DisconnectedError, NotMountedError, translate
 from ._event import Event
+from ._listing import ListingReader, explain_listing_error
 from ._stops import POLL_INTERVAL, stop_poller
 from ._threads import Doorbell, Job, PerProcess, Pool, sleep, unpatched
 
@@ -29,6 +34,11 @@ _TICK = 1
 _LOOK_INTERVAL = 1  # No event reports an expired lease, or that the daemon or a directory is back.
 _MAX_SILENCE = 5  # after which the daemon counts as frozen
 _EVENT_PAUSE = 0.02  # limits the cost of events that change nothing, as with a busy lock
+_LINGER = 2  # for which a directory's stream outlasts its last wait
+
+# The pause after a listing is a multiple of the time that it took, so that it grows with the size.
+_REST_FACTOR = 3
+_MAX_REST = 0.25
 
 _NOTHING_YET = object()
 
@@ -56,6 +66,7 @@ def follow(
             return
         last = wait.outcome
         directory = wait.directory
+        read = wait.read
         yield wait.result()
 
 
@@ -86,6 +97,7 @@ async def follow_async(
             wait.close()
         last = wait.outcome
         directory = wait.directory
+        read = wait.read
         yield wait.result()
 
 
@@ -97,7 +109,8 @@ class _Wait(Generic[_T]):
         self.path = path
         self.read = read
         self.last = last
-        self.subject = (directory.identity, path, read)
+        kind = type(read) if isinstance(read, ListingReader) else read
+        self.subject = (directory.identity, path, kind)
         self.outcome: Any = _NOTHING_YET  # a result or an exception
         self.ended = Event()
         self._dispatcher = _dispatcher.get()
@@ -120,6 +133,8 @@ class _Wait(Generic[_T]):
         if isinstance(self.outcome, Exception):
             raise copy.copy(self.outcome)  # Each iterator needs its own traceback.
         result: _T | None = self.outcome
+        if isinstance(result, dict):
+            return copy.copy(result)  # Each caller may change its own.
         return result
 
 
@@ -190,6 +205,7 @@ class _Follower:
         self._subject = first.subject
         self._path = first.path
         self._read = first.read
+        self._lister = first.read if isinstance(first.read, ListingReader) else None
         self._directory = first.directory
         self._watched: Directory | None = None
         on_change = partial(dispatcher.submit, self._look)
@@ -206,26 +222,35 @@ class _Follower:
         self._next_read_at = 0.0
         self._since_look = 0.0
         self._silence = 0.0
+        self._linger_left = 0.0
 
     def add(self, wait: _Wait[Any]) -> None:
         self._new_waits.add(wait)
+        if self._lister:
+            self._linger_left = _LINGER
         self._look()
 
     def remove(self, wait: _Wait[Any]) -> None:
         self._new_waits.discard(wait)
         self._served_waits.discard(wait)
         self._settled_waits.discard(wait)
+        self._linger_left = 0  # The iterator has ended.
         self._close_if_unused()
 
     def tick(self) -> None:
         """Count ticks instead of reading a clock, so that our own pause is not silence."""
-        if not self._is_looking:
+        if not self._has_waits() and not self._is_looking:
+            self._linger_left -= _TICK
+            self._close_if_unused()
+        elif not self._is_looking:
             self._since_look += _TICK
             if self._since_look >= _LOOK_INTERVAL:
                 self._look()
         elif self._is_reading or not self._dispatcher.has_progress:
             self._silence += _TICK
             if self._silence > _MAX_SILENCE:
+                if self._lister:
+                    self._lister.note_outage()
                 self._serve_new_waits()
                 self._publish(None)
 
@@ -265,11 +290,12 @@ class _Follower:
                 if self._watched is not None:
                     # Otherwise its next wait could count as a first use, and create the directory.
                     wait.directory = self._watched
+                wait.read = self._read  # A ListingReader's memory must outlast this follower.
                 wait.end(outcome)
         self._served_waits.clear()
 
     def _close_if_unused(self) -> None:
-        if not self._has_waits() and not self._is_looking:
+        if not self._has_waits() and not self._is_looking and self._linger_left <= 0:
             del self._dispatcher.followers[self._subject]
             self._dispatcher.pool.submit(self._subscription.close)
 
@@ -284,11 +310,14 @@ class _Follower:
         self._dispatcher.submit(partial(self._finish_look, outcome))
 
     def _read_after_pause(self) -> object:
-        if 0 < (pause := self._next_read_at - _monotonic()) <= _EVENT_PAUSE:
+        if 0 < (pause := self._next_read_at - _monotonic()) <= _MAX_REST:
             sleep(pause)
         self._is_reading = True
+        started_at = _monotonic()
         outcome = self._read_outcome()
-        self._next_read_at = _monotonic() + _EVENT_PAUSE
+        ended_at = _monotonic()
+        rest = min(_REST_FACTOR * (ended_at - started_at), _MAX_REST) if self._lister else 0
+        self._next_read_at = ended_at + max(rest, _EVENT_PAUSE)
         return outcome
 
     def _read_outcome(self) -> object:
@@ -301,5 +330,10 @@ class _Follower:
             self._subscription.close()  # On a dead mount, it would hold up the next daemon.
             explained = translate(error, self._path)
             dead_mounts.note_failure(explained)
-            is_outage = isinstance(explained, (DisconnectedError, NotMountedError))
-            return None if is_outage else explained
+            if isinstance(explained, (DisconnectedError, NotMountedError)):
+                if self._lister:
+                    self._lister.note_outage()
+                return None
+            if self._lister:
+                return explain_listing_error(explained, os.path.dirname(self._path))
+            return explained

@@ -39,7 +39,7 @@ _NOTICE_STRUCT = struct.Struct("=II24xI8xI8144s")  # see Notice
 _TOKEN_STRUCT = struct.Struct("=Q8x")
 _VALUE_STRUCT = struct.Struct(f"=Q8xII8x{_MAX_PIECE}s")  # offset, size, length, data
 _INFO_STRUCT = struct.Struct("=Q8xQ8xB2xB16xI8136x")  # see Info
-_LEASE_STRUCT = struct.Struct("=qQQ8xII")  # grace, left, session TTL, state, flags
+_LEASE_STRUCT = struct.Struct("=qQQQII")  # grace, left, session TTL, session, state, flags
 
 STATE_HELD = 2
 STATE_CONVERTING = 3
@@ -76,6 +76,7 @@ class Lease(NamedTuple):
     asked_at: float
     left: float
     session_ttl: float
+    session: int
     is_lock_lost: bool
     is_draining: bool
 
@@ -179,19 +180,24 @@ def release(fd: int) -> None:
 
 def read_lease(fd: int, grace_ns: int = 0, flags: int = 0) -> Lease:
     asked_at = now()
-    reply = _call(fd, _LEASE, _LEASE_STRUCT.pack(grace_ns, 0, 0, 0, flags))
-    _, left_ns, session_ttl_ns, state, reply_flags = _LEASE_STRUCT.unpack(reply)
+    reply = _call(fd, _LEASE, _LEASE_STRUCT.pack(grace_ns, 0, 0, 0, 0, flags))
+    _, left_ns, session_ttl_ns, session, state, reply_flags = _LEASE_STRUCT.unpack(reply)
     return Lease(
         asked_at=asked_at,
         left=left_ns / 1e9,
         session_ttl=session_ttl_ns / 1e9,
+        session=session,
         is_lock_lost=state == STATE_LOST,
         is_draining=bool(reply_flags & _DRAINING),
     )
 
 
 def is_draining(fd: int) -> bool:
-    return read_lease(fd, flags=_ASK_DRAIN).is_draining
+    return read_lease_and_drain(fd).is_draining
+
+
+def read_lease_and_drain(fd: int) -> Lease:
+    return read_lease(fd, flags=_ASK_DRAIN)
 
 
 def read_lease_as_leader(fd: int, has_ttl: bool) -> Lease:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from typing import Union
+from urllib.parse import unquote
 from uuid import UUID
 
 Key = Union[str, int, UUID]
@@ -29,6 +30,12 @@ def key_name(key: Key) -> str:
     if len(name) <= _MAX_NAME_LENGTH:
         return name
     return f"{name[:_PREFIX_LENGTH]}~{hashlib.sha256(data).hexdigest()}"
+
+
+def key_of_name(name: str) -> str | None:
+    """Undo key_name. Return None for a truncated name, or one that it would spell differently."""
+    key = unquote(name)
+    return key if key_name(key) == name else None
 
 
 def _encode(key: Key) -> bytes:

@@ -10,7 +10,10 @@ from ._status import Holder, Report
 
 @dataclass(frozen=True)
 class Leader:
-    """The exclusive holder of a key. Its value is empty until it has set one itself."""
+    """The exclusive holder of a key. Its value is empty until it has set one itself.
+
+    For observe_all, it can also hold the key in "pw".
+    """
 
     value: bytes
     host: str

@@ -19,6 +19,7 @@ from ._held import Lock
 from ._key_calls import KeyCalls
 from ._keys import Key, key_name
 from ._leader import Leader, read_leader
+from ._listing import MembersReader, ValuesReader
 from ._mount import MountedDirectory
 from ._options import check_stop, checked_options
 from ._query import Query
@@ -131,6 +132,40 @@ class Locks(KeyCalls):
     def aobserve(self, key: Key) -> AsyncGenerator[Leader | None, None]:
         """Like observe, for `async for`."""
         return follow_async(self._directory, self._path_of(key), read_leader)
+
+    def watch_all(
+        self, *, stop: threading.Event | None = None
+    ) -> Generator[dict[str, bytes] | None, None, None]:
+        """Like watch, for the values of all keys that have one. Each dict shows a single moment.
+
+        It neither creates nor sets up the directory, but the constructor does so unless lazy is
+        true. So pass lazy=True in a program that only follows.
+        """
+        check_stop(stop)
+        directory = self._directory.without_set_up()
+        return follow(directory, directory.prefix + DIRECTORY_LOCK, ValuesReader(), stop)
+
+    def awatch_all(self) -> AsyncGenerator[dict[str, bytes] | None, None]:
+        """Like watch_all, for `async for`."""
+        directory = self._directory.without_set_up()
+        return follow_async(directory, directory.prefix + DIRECTORY_LOCK, ValuesReader())
+
+    def observe_all(
+        self, *, stop: threading.Event | None = None
+    ) -> Generator[dict[str, Leader] | None, None, None]:
+        """Like watch_all, for the members: those who hold a key and have set its value.
+
+        To register a member, call lead with a key of its own. An outage ends every lock, so after
+        one, a missing member stays listed for one session TTL.
+        """
+        check_stop(stop)
+        directory = self._directory.without_set_up()
+        return follow(directory, directory.prefix + DIRECTORY_LOCK, MembersReader(), stop)
+
+    def aobserve_all(self) -> AsyncGenerator[dict[str, Leader] | None, None]:
+        """Like observe_all, for `async for`."""
+        directory = self._directory.without_set_up()
+        return follow_async(directory, directory.prefix + DIRECTORY_LOCK, MembersReader())
 
     @overload
     def lead(

@@ -77,8 +77,11 @@ def parse_report(text: bytes) -> Report:
 
 def _parse_field(word: bytes) -> tuple[str, str]:
     name, _, escaped = word.partition(b"=")
-    value = _ESCAPED_BYTE.sub(lambda match: bytes([int(match[1], 8)]), escaped)
-    return name.decode(), value.decode(errors="replace")
+    return name.decode(), unescape(escaped).decode(errors="replace")
+
+
+def unescape(escaped: bytes) -> bytes:
+    return _ESCAPED_BYTE.sub(lambda match: bytes([int(match[1], 8)]), escaped)
 
 
 def _parse_holder(fields: dict[str, str]) -> Holder:

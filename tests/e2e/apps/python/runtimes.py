@@ -97,6 +97,11 @@ def coordinate_greenlets(directory: str, spawn: Callable[..., object]) -> None:
     check.assertEqual(leader.token, locks.status("c").holders[0].token)
     with locks.lock("c"):
         pass
+    spawn(locks.lead, "d", publish)
+    check.assertEqual(list(next(filter(None, locks.observe_all()))), ["d"])
+    check.assertEqual(next(locks.watch_all())["d"], b"new")
+    with locks.lock("d"):
+        pass
 
 
 def await_sleeping_threads() -> None:

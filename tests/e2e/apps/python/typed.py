@@ -59,6 +59,11 @@ async def follow(locks: lockfs.Locks) -> str:
     async for leader in locks.aobserve("a"):
         if leader:
             return leader.host
+    for values in locks.watch_all():
+        values.get("a")  # type: ignore[union-attr]
+    async for members in locks.aobserve_all():
+        if members:
+            return members["a"].host
     async with lockfs.FakeSlots(2).lock() as call:
         await call.wanted.wait_async()
     return (await locks.astatus("a")).holders[0].since.isoformat()
