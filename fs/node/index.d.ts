@@ -243,6 +243,24 @@ export class Locks {
 
 	/** Is like watch, but yields the key's leader, or null if there is none or it is unknown. */
 	observe(key: Key, options?: WatchOptions): AsyncGenerator<Leader | null, void, undefined>;
+
+	/**
+	 * `watchAll(options?: WatchOptions): AsyncGenerator<Map<string, Buffer> | null>`
+	 *
+	 * Is like watch, for the values of all keys that have one. Each Map shows a single moment.
+	 * It neither creates nor sets up the directory, but the constructor does so unless `lazy` is set.
+	 * So set that in a program that only follows.
+	 */
+	watchAll?: AddedMethod;
+
+	/**
+	 * `observeAll(options?: WatchOptions): AsyncGenerator<Map<string, Leader> | null>`
+	 *
+	 * Is like watchAll, for the members: those who hold a key and have set its value. To register a
+	 * member, call `lead` with a key of its own. An outage ends every lock, so after one, a missing
+	 * member stays listed for one session TTL.
+	 */
+	observeAll?: AddedMethod;
 }
 
 /** A counting semaphore, shared with the other languages and with `lockfs run --slots`. */

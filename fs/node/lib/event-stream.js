@@ -1,5 +1,7 @@
 // Hears of a key's changes from its event stream, or from its directory's while it has no file. The
 // feed says when the stream has something to read, so no thread waits for it.
+//
+// For watchAll and observeAll, the key's file is the directory's lock file.
 "use strict";
 
 const { constants } = require("node:fs");
@@ -8,18 +10,20 @@ const { clearTimeout, setTimeout } = require("node:timers");
 
 const { codeOf, systemError, unsupported } = require("./errors.js");
 const { Feed } = require("./feed.js");
+const { isDirectoryLock } = require("./keys.js");
 const { parseLines } = require("./lines.js");
 const { Descriptor } = require("./threads.js");
 const { Flag, now } = require("./waiting.js");
 
 /** @import { Preparation } from "./preparation.js" */
-/** @import { FeedMember, Subscription } from "./types.js" */
+/** @import { FeedMember, FollowCall, Subscription } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
 // The key is also read without an event, at growing intervals. Another host's event can arrive before
 // its list of holders, a new stream can miss a grant, and after a downgrade the feed ignores streams.
-const firstRecheckDelays = { observe: 100, watch: 5000 }; // ms
-const maxRecheckDelay = 5000; // ms
+// For a directory, no event marks a change of permissions, or the end of a Roster's wait.
+const firstRecheckDelays = { observe: 100, watch: 5000, observeAll: 1000, watchAll: 1000 }; // ms
+const maxRecheckDelays = { observe: 5000, watch: 5000, observeAll: 1000, watchAll: 1000 }; // ms
 
 // No event says that a directory above the key was renamed, or that a missing one is back.
 const maxStreamAge = 4000; // ms after which a recheck opens the stream again
@@ -45,6 +49,7 @@ class EventStream {
 	#openedAt = 0;
 	#mustReopen = true;
 	#isRecheckDue = false;
+	#wasInJeopardy = false;
 	/** @type {NodeJS.Timeout | undefined} */
 	#recheckTimer;
 	#isReadable = new Flag();
@@ -52,7 +57,7 @@ class EventStream {
 	/**
 	 * @param {Preparation} preparation of the key's directory
 	 * @param {string} path
-	 * @param {"watch" | "observe"} call
+	 * @param {FollowCall} call
 	 * @param {Cancellation} stop
 	 */
 	constructor(preparation, path, call, stop) {
@@ -108,6 +113,12 @@ class EventStream {
 		}
 	}
 
+	takeJeopardy() {
+		const wasInJeopardy = this.#wasInJeopardy;
+		this.#wasInJeopardy = false;
+		return wasInJeopardy;
+	}
+
 	noteReady() {
 		this.#isReadable.set();
 	}
@@ -127,13 +138,17 @@ class EventStream {
 		if (this.#stop.isCanceled) return;
 		this.#recheckTimer = setTimeout(() => {
 			this.wake();
-			this.#recheckAfter(Math.min(delay * 2, maxRecheckDelay));
+			this.#recheckAfter(Math.min(delay * 2, maxRecheckDelays[this.#call]));
 		}, delay).unref();
 	}
 
 	async #openFeed() {
-		const mount = await this.#preparation.runForWatch();
-		return Feed.of(this.#preparation.path, mount);
+		const preparation = this.#preparation;
+		// A program that follows the whole directory must not set it up.
+		const mount = isDirectoryLock(this.#path)
+			? await preparation.findMount()
+			: await preparation.runForWatch();
+		return Feed.of(preparation.path, mount);
 	}
 
 	/** @param {Feed} feed */
@@ -206,8 +221,18 @@ class EventStream {
 		}
 		if (text !== "") this.#isReadable.set(); // There may be more.
 		const events = parseLines(text).filter(({ kind, fields }) => this.#isRelevant(kind, fields));
-		this.#mustReopen = events.some(({ kind }) => nameEvents.includes(kind));
+		this.#mustReopen = events.some(({ kind, fields }) => this.#mayReplaceFile(kind, fields));
+		this.#wasInJeopardy ||= events.some(({ kind }) => kind === "jeopardy" || kind === "safe");
 		return events.length > 0;
+	}
+
+	/**
+	 * @param {string} kind
+	 * @param {Record<string, string>} fields
+	 */
+	#mayReplaceFile(kind, fields) {
+		const isAboutAKey = "path" in fields && !("dir" in fields);
+		return nameEvents.includes(kind) && !(isDirectoryLock(this.#path) && isAboutAKey);
 	}
 
 	/**
@@ -219,6 +244,7 @@ class EventStream {
 			return basename(fields.path) === basename(this.#path);
 		}
 		if (lockEvents.includes(kind)) {
+			if (this.#call === "observeAll") return kind !== "granted"; // It appears with its value.
 			return this.#call === "observe" && (fields.mode !== "NL" || kind === "converted");
 		}
 		return !ignoredEvents.includes(kind);

@@ -7,6 +7,7 @@ const { basename } = require("node:path");
 const { systemError } = require("./errors.js");
 const { FakeQueues } = require("./fake-queues.js");
 const { directoryLockOf, isDirectoryLock } = require("./keys.js");
+const { escapeField } = require("./lines.js");
 const { canWrite } = require("./modes.js");
 const { Flag } = require("./waiting.js");
 
@@ -63,6 +64,13 @@ class FakeDirectory {
 	/** @param {string} path */
 	async readValue(path) {
 		return Buffer.from(this.values.get(path) ?? "");
+	}
+
+	async readListing() {
+		const listed = [...this.values].filter(([path, value]) => {
+			return value.length > 0 && !isDirectoryLock(path);
+		});
+		return listed.map(([path, value]) => this.#describeValue(path, value)).join("");
 	}
 
 	/** @param {string} path */
@@ -132,8 +140,24 @@ class FakeDirectory {
 			this.invalidPaths.delete(path);
 		}
 		for (const subscriber of this.#subscribers) {
-			if (subscriber.path === path) subscriber.hasChanged.set();
+			if (subscriber.path === path || isDirectoryLock(subscriber.path)) subscriber.hasChanged.set();
 		}
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {Buffer} value
+	 */
+	#describeValue(path, value) {
+		const writer = this.queues.filesOf(path).find((file) => {
+			return file.hasWritten && canWrite(file.mode) && !file.isLost;
+		});
+		let line = `value name=${basename(path)}`;
+		if (writer && !this.invalidPaths.has(path)) {
+			const host = escapeField(Buffer.from(hostname()));
+			line += ` host=${host} pid=${process.pid} token=${writer.token}`;
+		}
+		return `${line} data=${escapeField(value)}\n`;
 	}
 
 	/**
@@ -233,6 +257,7 @@ class FakeFile {
 		// because a test may keep it running until its successor has been elected.
 		const isAwaited = this.options.isLeader && this.options.ttl === Infinity;
 		if (!isAwaited) void this.close({ isFinished: false });
+		this.#directory.noteChange(this.path);
 		this.#announce();
 	}
 

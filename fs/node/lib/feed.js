@@ -309,6 +309,7 @@ class Feed {
 		this.mount.isLinearizable = fields.linearizable === "1";
 		this.mount.spareWaiters = Number(fields.spare ?? Infinity);
 		this.#noteDraining(fields.draining === "1");
+		this.mount.lastLease = { sessionTTL: ttl, isDraining: this.#isDraining };
 		if (this.#isDraining) this.#deposeLeaders("the daemon is shutting down");
 	}
 

@@ -1,5 +1,5 @@
-// Follows a key's value or its leader for any number of iterators: subscribes to the key's changes,
-// and reads it after each one.
+// Follows a key or a directory for any number of iterators: subscribes to its changes, and reads it
+// after each one.
 "use strict";
 
 const { deadMounts } = require("./dead-mount.js");
@@ -25,6 +25,7 @@ const { Cancellation, Flag, limitRequest, outagePause } = require("./waiting.js"
 /** @template T */
 class Follower {
 	#subject;
+	#reader;
 	#source;
 	#path;
 	#iteratorCount = 0;
@@ -72,6 +73,7 @@ class Follower {
 	 */
 	constructor(subject, source, path) {
 		this.#subject = subject;
+		this.#reader = subject.newReader();
 		this.#source = source.forWatch();
 		this.#path = path;
 	}
@@ -110,6 +112,7 @@ class Follower {
 	async #run() {
 		for (;;) {
 			await this.#followUntilOutage();
+			this.#reader.noteOutage?.();
 			this.#publish(null);
 			await this.#ended.pause(outagePause);
 			// Further calls would pile up on a frozen daemon, so each attempt fails until it answers.
@@ -129,12 +132,15 @@ class Follower {
 		try {
 			for (;;) {
 				while (this.#waits.size === 0) await stop.race(this.#hasNewWait.take());
+				await this.#reader.rest?.(stop);
 				await stop.race(changes.next());
 				this.#publish(await stop.race(this.#read(changes, stop)).finally(limitRequest(0, stop)));
 			}
 		} catch (error) {
 			const explained = explain(error, this.#path);
-			if (!isOutage(explained)) throw explained;
+			if (!isOutage(explained)) {
+				throw this.#reader.explain?.(explained, this.#source.path) ?? explained;
+			}
 			deadMounts.noteFailure(explained);
 		} finally {
 			stopListening();
@@ -151,7 +157,10 @@ class Follower {
 		this.#isReading = true;
 		try {
 			await changes.catchUp();
-			return await this.#subject.read(this.#source, this.#path, stop);
+			// An outage need not make a read fail. Members step down before their lease has expired, and
+			// this process may have been paused throughout.
+			if (changes.takeJeopardy?.()) this.#reader.noteOutage?.();
+			return await this.#reader.read(this.#source, this.#path, stop);
 		} finally {
 			this.#isReading = false;
 		}

@@ -29,6 +29,19 @@ function keyName(key) {
 	return `${name.slice(0, hashedPrefixLength)}~${hash}`;
 }
 
+/**
+ * Undoes keyName. It returns undefined for a truncated name, or one that it would spell differently.
+ * @param {string} name
+ */
+function keyOfName(name) {
+	try {
+		const key = decodeURIComponent(name);
+		return keyName(key) === name ? key : undefined;
+	} catch {
+		return undefined; // The escapes are malformed, or are not UTF-8.
+	}
+}
+
 /** @param {string} byte */
 function escapeByte(byte) {
 	return `%${byte.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
@@ -58,4 +71,4 @@ function isDirectoryLock(path) {
 	return path.endsWith("/.lock"); // No key's name starts with a dot.
 }
 
-module.exports = { directoryLockOf, isDirectoryLock, keyName, queueName, sortedNames };
+module.exports = { directoryLockOf, isDirectoryLock, keyName, keyOfName, queueName, sortedNames };

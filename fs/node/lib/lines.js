@@ -20,8 +20,20 @@ function parseLines(text) {
 
 /** Decodes a field of a text that was read as Latin-1. */
 function unescapeField(field = "") {
-	const bytes = field.replace(/\\([0-7]{3})/g, (_, code) => String.fromCharCode(parseInt(code, 8)));
-	return Buffer.from(bytes, "latin1").toString();
+	return unescapeBytes(field).toString();
 }
 
-module.exports = { parseLines, unescapeField };
+/** Is like unescapeField, for a field that need not be text. */
+function unescapeBytes(field = "") {
+	const bytes = field.replace(/\\([0-7]{3})/g, (_, code) => String.fromCharCode(parseInt(code, 8)));
+	return Buffer.from(bytes, "latin1");
+}
+
+/** @param {Buffer} bytes */
+function escapeField(bytes) {
+	/** @param {string} byte */
+	const toOctal = (byte) => `\\${byte.charCodeAt(0).toString(8).padStart(3, "0")}`;
+	return bytes.toString("latin1").replace(/[ \n\\]/g, toOctal);
+}
+
+module.exports = { escapeField, parseLines, unescapeBytes, unescapeField };

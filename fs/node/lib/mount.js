@@ -5,6 +5,8 @@
 const { Inquiries } = require("./obstacles.js");
 const { areDescriptorsPerThread, Lane, pools } = require("./threads.js");
 
+/** @import { LeaseReport } from "./types.js" */
+
 /** @type {Map<number, Mount>} by device number; the kernel reuses those, so there are few */
 const mounts = new Map();
 
@@ -17,6 +19,8 @@ class Mount {
 	isLinearizable = false;
 	/** How many more requests max-user-waiters allowed this user at the last report. */
 	spareWaiters = Infinity;
+	/** @type {LeaseReport | undefined} */
+	lastLease;
 	inquiries = new Inquiries();
 
 	/** Checks and closes need only the local daemon. */

@@ -1,18 +1,19 @@
-// The iterators of watch and observe. Those for the same key share a Follower.
+// The iterators of watch, observe and their plurals. Those for the same thing share a Follower.
 "use strict";
 
 const { Follower } = require("./follower.js");
+const { MembersReader, ValuesReader } = require("./listing.js");
 const { readLeader } = require("./status.js");
 const { Cancellation, keepAlive, onAbort } = require("./waiting.js");
 
 /** @import { Leader } from "../index.js" */
-/** @import { LockSource } from "./types.js" */
+/** @import { FollowCall, LockSource, StateReader } from "./types.js" */
 
 /**
  * @template T
  * @typedef {object} Subject
- * @property {"watch" | "observe"} call
- * @property {(source: LockSource, path: string, stop: Cancellation) => Promise<T | null>} read
+ * @property {FollowCall} call
+ * @property {() => StateReader<T>} newReader
  * @property {(state: T) => string} fingerprint is the same for equal states
  * @property {(state: T) => T} copy lets each iterator's caller change its own result
  */
@@ -22,7 +23,7 @@ const endOfWatch = new Error("the watch has ended");
 /** @type {Subject<Buffer>} */
 const values = {
 	call: "watch",
-	read: (source, path, stop) => source.readValue(path, stop),
+	newReader: () => ({ read: (source, path, stop) => source.readValue(path, stop) }),
 	fingerprint: (value) => value.toString("latin1"),
 	copy: (value) => Buffer.from(value),
 };
@@ -30,10 +31,45 @@ const values = {
 /** @type {Subject<Leader>} */
 const leaders = {
 	call: "observe",
-	read: readLeader,
+	newReader: () => ({ read: readLeader }),
 	fingerprint: ({ token, value }) => `${token} ${value.toString("latin1")}`,
 	copy: (leader) => ({ ...leader, value: Buffer.from(leader.value) }),
 };
+
+const allValues = pluralOf(values, "watchAll", () => new ValuesReader());
+const members = pluralOf(leaders, "observeAll", () => new MembersReader());
+
+/**
+ * Returns the subject for all keys of a directory.
+ * @template T
+ * @param {Subject<T>} single
+ * @param {FollowCall} call
+ * @param {() => StateReader<Map<string, T>>} newReader
+ * @returns {Subject<Map<string, T>>}
+ */
+function pluralOf(single, call, newReader) {
+	/** @type {WeakMap<Map<string, T>, string>} An unchanged directory gives the same Map. */
+	const fingerprints = new WeakMap();
+
+	/** @param {Map<string, T>} items */
+	function fingerprint(items) {
+		let text = fingerprints.get(items);
+		if (text === undefined) {
+			const lines = Array.from(items, ([key, item]) => {
+				return JSON.stringify([key, single.fingerprint(item)]);
+			});
+			text = lines.sort().join();
+			fingerprints.set(items, text);
+		}
+		return text;
+	}
+
+	/** @param {Map<string, T>} items */
+	function copy(items) {
+		return new Map(Array.from(items, ([key, item]) => [key, single.copy(item)]));
+	}
+	return { call, newReader, fingerprint, copy };
+}
 
 /**
  * Yields each new state, and null for an outage, until the signal aborts.
@@ -79,4 +115,4 @@ function follow(subject, source, path, signal) {
 	return states;
 }
 
-module.exports = { follow, leaders, values };
+module.exports = { allValues, follow, leaders, members, values };

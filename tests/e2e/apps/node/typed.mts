@@ -59,3 +59,8 @@ const mockLock: declared.Lock = {
 }) satisfies declared.Slots;
 (async () => mockLock) satisfies declared.Locks["acquireDirectory"];
 (await partner.status()) satisfies declared.Status;
+
+// So must a mock of Locks from version 0.11.
+declare const olderLocks: Omit<declared.Locks, "watchAll" | "observeAll">;
+export const mockLocks = (): declared.Locks => olderLocks;
+for await (const members of mockLocks().observeAll()) members satisfies unknown;
