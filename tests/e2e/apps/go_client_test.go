@@ -20,11 +20,11 @@ func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{
 		"lock": lockInGo, "lead": leadInGo, "yield": yieldInGo, "contend": contendInGo, "nest": nestInGo,
 		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
-		"campaign": campaignInGo,
+		"campaign": campaignInGo, "follow-all": followAllInGo, "register": registerInGo,
 	}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{
 		KeepValues: strings.HasSuffix(args[1], "/kept"),
-		Lazy:       strings.HasSuffix(args[1], "/lazy/kept"),
+		Lazy:       strings.HasSuffix(args[1], "/lazy/kept") || args[0] == "follow-all",
 	})
 	if err == nil {
 		fmt.Println("ready")

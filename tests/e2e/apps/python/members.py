@@ -1,0 +1,62 @@
+"""A program for members_test.go: members.py sync|async COMMAND DIR ARGUMENT…."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Mapping
+
+import lockfs
+
+
+def report(state: Mapping[str, bytes | lockfs.Leader] | None) -> None:
+    if state is None:
+        print("none", flush=True)
+        return
+    words = []
+    for key, item in sorted(state.items()):
+        value = item.value if isinstance(item, lockfs.Leader) else item
+        words.append(f"{key}={value.decode()}")
+    print(f"[{' '.join(words)}]", flush=True)
+
+
+def follow_all(locks: lockfs.Locks, subject: str) -> None:
+    for state in locks.watch_all() if subject == "values" else locks.observe_all():
+        report(state)
+
+
+async def afollow_all(locks: lockfs.Locks, subject: str) -> None:
+    async for state in locks.awatch_all() if subject == "values" else locks.aobserve_all():
+        report(state)
+
+
+def register(locks: lockfs.Locks, key: str) -> None:
+    def serve(lock: lockfs.Lock) -> None:
+        lock.set_value(b"up")
+        while not lock.lost.wait(1):
+            lock.renew()
+
+    locks.lead(key, serve, ttl=60)
+
+
+async def aregister(locks: lockfs.Locks, key: str) -> None:
+    async def serve(lock: lockfs.Lock) -> None:
+        await lock.aset_value(b"up")
+        while True:
+            await asyncio.sleep(1)
+            await lock.arenew()
+
+    await locks.alead(key, serve, ttl=60)
+
+
+if __name__ == "__main__":
+    style, command, directory, argument = sys.argv[1:]
+    keys = lockfs.Locks(directory, lazy=True)
+    print("ready", flush=True)
+    try:
+        if style == "sync":
+            {"follow-all": follow_all, "register": register}[command](keys, argument)
+        else:
+            asyncio.run({"follow-all": afollow_all, "register": aregister}[command](keys, argument))
+    except (lockfs.LockError, OSError) as error:
+        sys.exit(f"{type(error).__name__}: {error}")
