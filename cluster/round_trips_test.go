@@ -8,9 +8,11 @@ import (
 	"net"
 	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -64,7 +66,29 @@ func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
 }
 
 // startDistantHosts starts the leader, the other voters and one relayed host, in this order.
-func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []distantHost) {
+func startDistantHosts(t *testing.T, voters int, meter *costMeter) []distantHost {
+	return startHostsOn(t, voters, meter, &hardware{roundTrip: roundTrip})
+}
+
+// hardware is the speed of a simulated cluster's network and disks.
+type hardware struct {
+	roundTrip time.Duration
+	// syncTimes holds the duration of a sync on each host, or nil while syncs take no time.
+	syncTimes atomic.Pointer[[]time.Duration]
+}
+
+// diskOf returns the disk of the host with the given index.
+func (h *hardware) diskOf(host int, meter *costMeter) storage.Fault {
+	return func(op storage.Operation) error {
+		if times := h.syncTimes.Load(); op.Kind == storage.OpSync && times != nil && host < len(*times) {
+			time.Sleep((*times)[host])
+		}
+		return meter.noteDiskOperation(op)
+	}
+}
+
+// startHostsOn is like startDistantHosts, on the given hardware.
+func startHostsOn(t *testing.T, voters int, meter *costMeter, machines *hardware) (hosts []distantHost) {
 	network := simnet.New(1, 0)
 	// Some library goroutines exit only at their next timeout.
 	t.Cleanup(func() { time.Sleep(time.Minute) })
@@ -76,7 +100,8 @@ func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []dist
 		process := network.Start(ip)
 		c := Config{
 			Dir: dir, Name: fmt.Sprint("host", i+1), Bind: ip + ":7420", Gossip: ip + ":7421", Voters: voters, Spares: NoSpares,
-			Logger: log, dial: dialWithDelay(process, meter), gossipTransport: process.ListenGossip(ip + ":7421"), fault: meter.noteDiskOperation,
+			Logger: log, dial: dialWithDelay(process, machines.roundTrip, meter), gossipTransport: process.ListenGossip(ip + ":7421"),
+			fault:     machines.diskOf(i, meter),
 			listenTCP: func(bind string) (net.Listener, error) { return process.Listen(bind, nil), nil },
 		}
 		if i > 0 {
@@ -115,7 +140,7 @@ func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []dist
 
 // dialWithDelay returns a function that makes connections with a round trip time of exactly
 // roundTrip.
-func dialWithDelay(p *simnet.Process, meter *costMeter) func(context.Context, string) (net.Conn, error) {
+func dialWithDelay(p *simnet.Process, roundTrip time.Duration, meter *costMeter) func(context.Context, string) (net.Conn, error) {
 	line := trips.Line{Delay: roundTrip / 2, Sleep: time.Sleep}
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		c, err := p.Dial(ctx, address)

@@ -129,8 +129,12 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	if err := t.awaitSendable(id, req); err != nil {
 		return err
 	}
+	start := time.Now()
 	if err := t.sendWithOverlap(id, at, t.withCommit(id, req), resp); err != nil {
 		return err
+	}
+	if len(req.Entries) == 0 {
+		t.batching.noteRoundTrip(id, time.Since(start))
 	}
 	switch {
 	case resp.Term > req.Term:

@@ -11,5 +11,6 @@
 //
 // [Start] returns a [Raft], whose methods shadow the library methods that are unsafe to use
 // directly. The [Transport] sees every message in both directions, and locates other hosts through
-// the [AddressBook]. The [CommitHinter] tells followers about commits immediately.
+// the [AddressBook]. The [CommitHinter] tells followers about commits immediately. On a slow disk,
+// [Raft.ApplyLog] holds entries back so that only one batch is in flight (batcher.go).
 package raftadapter

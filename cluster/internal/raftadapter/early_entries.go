@@ -50,10 +50,20 @@ func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	s := &t.pipelines
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if len(s.list) == 0 {
+		return false
+	}
+
+	// With one batch in flight, the next one starts as soon as a majority has responded. The other
+	// voters must get it early too, or they would stay one sync behind from then on.
+	maxInFlight := 0
+	if t.holdLimit() > 0 {
+		maxInFlight = 1
+	}
 	for _, p := range s.list {
 		// On a busy follower, an early message would delay the pending response. A spare gains
 		// nothing, because it does not write to disk.
-		if p.countInFlight() > 0 || !hasVote(t.book.Configured(), p.to) {
+		if p.countInFlight() > maxInFlight || !hasVote(t.book.Configured(), p.to) {
 			continue
 		}
 		select {

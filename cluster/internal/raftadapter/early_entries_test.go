@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
@@ -119,6 +120,30 @@ func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	must(t, proposal.Error())
 	must(t, leader.raft.Apply([]byte("later"), 0).Error()) // carries the commit to the follower
 	e.awaitValue("early")
+}
+
+func TestVoterThatRespondsLastGetsTheNextBatchEarly(t *testing.T) {
+	e, leader := startIdleCluster(t, 2)
+	trans, voter := leader.adapted.trans, e.hosts[1].id
+	for _, c := range []struct {
+		sync      time.Duration
+		inFlight  int
+		isOffered bool
+	}{{0, 0, true}, {0, 1, false}, {time.Hour, 1, true}, {time.Hour, 2, false}} {
+		trans.batching.mu.Lock()
+		trans.batching.sync = recentMinimum{}
+		trans.batching.mu.Unlock()
+		trans.batching.noteSync(c.sync)
+		trans.batching.noteRoundTrip(voter, 0)
+
+		p := &pipeline{to: voter, early: make(chan []*raft.Log, 1), inFlight: make([]*pendingAppend, c.inFlight)}
+		trans.pipelines.add(p)
+		trans.offerEarly([]*raft.Log{{}}) // the real pipeline drops this, because it follows no entry
+		trans.pipelines.remove(p)
+		if isOffered := len(p.early) > 0; isOffered != c.isOffered {
+			t.Errorf("with syncs of %v and %d messages in flight: offered = %v, want %v", c.sync, c.inFlight, isOffered, c.isOffered)
+		}
+	}
 }
 
 func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {

@@ -71,8 +71,10 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	}
 
 	store := func() error {
+		start := time.Now()
 		err := s.cache.StoreLogs(entries)
 		if err == nil {
+			s.trans.batching.noteSync(time.Since(start))
 			s.failedAt.Store(nil)
 			s.noteLastCommand(entries)
 		} else {

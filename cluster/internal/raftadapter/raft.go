@@ -13,7 +13,8 @@ import (
 // library methods that are unsafe to use directly.
 type Raft struct {
 	*raft.Raft
-	trans *Transport
+	trans   *Transport
+	batcher *batcher
 
 	isTransferring atomic.Bool
 	confirmations  confirmations
@@ -54,7 +55,10 @@ func Start(c *raft.Config, p Components) (*Raft, error) {
 		return nil, err
 	}
 	t.start(r)
-	return &Raft{Raft: r, trans: t, closed: make(chan struct{}), confirmations: confirmations{isProbing: map[raft.ServerID]bool{}}}, nil
+	return &Raft{
+		Raft: r, trans: t, batcher: newBatcher(batchedRaft{r, t}), closed: make(chan struct{}),
+		confirmations: confirmations{isProbing: map[raft.ServerID]bool{}},
+	}, nil
 }
 
 // Log returns the log, for reading.
@@ -169,6 +173,7 @@ func (r *Raft) Shutdown(limit time.Duration) raft.Future {
 
 	late, answered := time.After(limit), make(chan struct{})
 	go func() {
+		r.batcher.flush()
 		if r.Raft.State() == raft.Leader {
 			// This fails only if the disk is hung.
 			_, _ = r.trans.InjectRequest(emptyRequest(r.CurrentTerm()), limit)

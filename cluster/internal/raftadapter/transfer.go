@@ -14,19 +14,21 @@ import (
 // whenever it is the leader again. This file performs the same steps, with a timeout that the
 // caller chooses.
 
-// ApplyLog proposes an entry. It fails while a leadership transfer is in progress.
+// ApplyLog proposes an entry. It fails while a leadership transfer is in progress. The caller must
+// wait for the futures in the order of their entries (see batcher).
 func (r *Raft) ApplyLog(entry raft.Log) raft.ApplyFuture {
 	if r.isTransferring.Load() {
-		return refusedFuture{}
+		return refusedFuture{raft.ErrLeadershipTransferInProgress}
 	}
-	return r.Raft.ApplyLog(entry, 0)
+	return r.batcher.apply(entry)
 }
 
-type refusedFuture struct{}
+// refusedFuture is the future of an entry that was not passed to raft.
+type refusedFuture struct{ err error }
 
-func (refusedFuture) Error() error  { return raft.ErrLeadershipTransferInProgress }
-func (refusedFuture) Index() uint64 { return 0 }
-func (refusedFuture) Response() any { return nil }
+func (f refusedFuture) Error() error { return f.err }
+func (refusedFuture) Index() uint64  { return 0 }
+func (refusedFuture) Response() any  { return nil }
 
 // LeadershipTransfer transfers leadership to the first other voter that catches up with the log, by
 // making that voter start an election. It returns nil once this host has stepped down, or an error
@@ -75,6 +77,7 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 // runTransfer waits until one of the given voters has caught up with the log, and tells it to start
 // an election.
 func (r *Raft) runTransfer(ctx context.Context, term uint64, voters []raft.ServerID) {
+	r.batcher.flush() // entries that were accepted before the transfer are committed before it
 	req := &raft.TimeoutNowRequest{RPCHeader: r.trans.header()}
 	for id := range r.findWriters(ctx, term, voters) {
 		if retryStaleConn(func() error { return r.trans.TimeoutNow(id, "", req, new(raft.TimeoutNowResponse)) }) == nil {

@@ -43,6 +43,7 @@ type Transport struct {
 
 	log             *logStore
 	pipelines       pipelineSet
+	batching        batchPolicy
 	missedHeartbeat atomic.Pointer[heartbeat] // the last heartbeat that raft was too busy to handle
 	// contactBeforeVotes is when this host last heard from a leader. Raft's LastContact cannot tell
 	// that during an election, because granting a vote updates it too. The field is set on the
