@@ -17,7 +17,7 @@ import (
 // that each holder sees the previous holder's value.
 func TestExclusion(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix", "dlmfs"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: loadedTTL, Views: []string{"lock", "posix", "dlmfs"}})
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 
 	a.MustRun(`exec 9<>$M/a`)

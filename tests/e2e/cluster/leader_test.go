@@ -20,7 +20,7 @@ import (
 func TestLeaderKilled(t *testing.T) {
 	t.Parallel()
 	const clients = 8
-	c := harness.StartCluster(t, harness.ClusterOptions{})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: loadedTTL})
 	counter := func(i int) string { return fmt.Sprint("n", i%4) }
 	var history counterHistory
 	for round := range harness.Rounds(1) {

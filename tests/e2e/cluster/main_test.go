@@ -47,6 +47,10 @@ func TestMain(m *testing.M) {
 const (
 	ttl   = 4 * time.Second // session TTL for tests that wait for a session to expire
 	limit = 3 * time.Minute // timeout for any single wait
+
+	// loadedTTL is the session TTL for tests that wait for a killed leader's session to expire. The
+	// other sessions must outlast the election, even under load.
+	loadedTTL = 15 * time.Second
 )
 
 // parseNumber parses s as a decimal number. It returns 0 if s is not a number.
