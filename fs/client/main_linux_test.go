@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"testing"
 	"time"
 
@@ -49,12 +50,14 @@ mkdir "$T/root/locks" "$T/root/posix" "$T/root/bound"
 mount --bind "$M" "$T/root/locks" && mount --bind "$P" "$T/root/posix" && mount --bind "$M/part" "$T/root/bound" || exit 1
 exec chroot "$T/root" "$@"`
 
-// TestOnMounts runs the other tests and the examples of this package on a daemon's mounts.
+// verdictLine matches the line with which a test binary reports its overall result.
+var verdictLine = regexp.MustCompile(`(?m)^\x16?(PASS|FAIL)\n`)
+
+// TestOnMounts runs the other tests and the examples of this package on a daemon's mounts. It
+// prints their output as it is, so that go test -json reports each of them under its own name.
 func TestOnMounts(t *testing.T) {
-	if os.Getenv(childEnv) != "" {
-		return
-	}
-	d := harness.Start(t, "lock", "posix")
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}})
+	d.Start("--deadlock-wait", "1s")
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -63,12 +66,21 @@ func TestOnMounts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := fmt.Sprintf("cd '%s' && %s=1 exec unshare --mount --propagation private sh -c '%s' sh '%s' -test.v=%t -test.run='%s' -test.timeout=4m",
-		dir, childEnv, enterRoot, self, testing.Verbose(), chosenTests)
+	script := fmt.Sprintf("cd '%s' && %s=1 exec unshare --mount --propagation private sh -c '%s' sh '%s' %s",
+		dir, childEnv, enterRoot, self, childFlags())
 	r := d.RunScript(t, script, 5*time.Minute)
+	fmt.Print(verdictLine.ReplaceAllString(r.Out, ""))
 	if r.Code != 0 {
-		t.Errorf("exit code %d\n%s", r.Code, r.Out)
-	} else {
-		t.Log("\n" + r.Out)
+		t.Errorf("the tests on the mounts exited with code %d", r.Code)
 	}
+}
+
+// childFlags returns the flags of the child process, quoted for the shell.
+func childFlags() string {
+	skipped := "^TestOnMounts$"
+	if pattern := flag.Lookup("test.skip").Value.String(); pattern != "" {
+		skipped += "|" + pattern
+	}
+	verbosity := flag.Lookup("test.v").Value.String() // go test -json sets it to "test2json"
+	return fmt.Sprintf("-test.v=%s -test.run='%s' -test.skip='%s' -test.timeout=4m", verbosity, chosenTests, skipped)
 }
