@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
@@ -40,8 +41,31 @@ func TestRequestsLongestAllowedTimeout(t *testing.T) {
 	}
 }
 
+// TestHandshakeSetsTheRequestTimeout covers kernels with and without request timeouts, whichever
+// kernel it runs on.
+func TestHandshakeSetsTheRequestTimeout(t *testing.T) {
+	for capabilities, want := range map[uint64]uint16{fuse.CAP_REQUEST_TIMEOUT: 120, 0: 0} {
+		reply := make([]byte, outHeaderSize+int(unsafe.Sizeof(fuse.InitOut{})))
+		body := (*fuse.InitOut)(unsafe.Pointer(&reply[outHeaderSize]))
+		body.Flags2 = uint32(capabilities >> 32)
+		h := handshake{settingsDir: writeSettings(t, "60", "120")}
+		h.complete(reply)
+		if body.RequestTimeout != want {
+			t.Errorf("capabilities %#x: the reply asks for %d s, want %d", capabilities, body.RequestTimeout, want)
+		}
+
+		var log strings.Builder
+		h.warnOfTimeout(slog.New(slog.NewTextHandler(&log, nil)), "/locks")
+		hasWarning := strings.Contains(log.String(), "timeout=2m0s") && strings.Contains(log.String(), timeoutRemedy)
+		if wantWarning := want > 0; hasWarning != wantWarning {
+			t.Errorf("capabilities %#x: log = %q; want a warning: %t", capabilities, &log, wantWarning)
+		}
+	}
+}
+
 // TestRequestTimeout covers kernels that abort the connection when a lock request waits too long.
-// The user must be warned in advance, and Serve's error must explain the abort.
+// The user must be warned in advance, and Serve's error must explain the abort. On a kernel without
+// request timeouts, the same settings must cause no warning.
 func TestRequestTimeout(t *testing.T) {
 	var log strings.Builder
 	m := serveTest(t, func(_ *testFS, o *Options) {
@@ -49,7 +73,15 @@ func TestRequestTimeout(t *testing.T) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	})
 	if m.loop.handshake.capabilities.Load()&fuse.CAP_REQUEST_TIMEOUT == 0 {
-		return // kernels before Linux 6.16 have no request timeout
+		// The setting and the capability were added together. Without this check, a daemon that
+		// fails to ask for the capability would make every kernel look old.
+		if _, err := os.Stat(filepath.Join(defaultSettingsDir, "max_request_timeout")); err == nil {
+			t.Fatal("this kernel has request timeouts, but the mount did not negotiate them")
+		}
+		if strings.Contains(log.String(), timeoutRemedy) {
+			t.Errorf("log = %s, want no warning on a kernel without request timeouts", log.String())
+		}
+		return
 	}
 	if !strings.Contains(log.String(), "timeout=1s") || !strings.Contains(log.String(), "max_request_timeout=0") {
 		t.Errorf("log = %s, want a warning with the timeout and the remedy", log.String())
