@@ -43,17 +43,43 @@ check() {
 }
 
 # go_test NAME ARGUMENT…: runs go test, and saves its full output in build/tests/NAME.json. It skips
-# go vet, which the linter runs.
+# go vet, which the linter runs. If the variable part is set, it is shown after the package's name.
 go_test() {
-	local name=$1 failed_before
+	local name=$1
 	shift
-	failed_before=$(count fail)
 	go test -json -count=1 -vet=off -timeout 40m "$@" 2>&1 |
 		tee "$logs/$name.json" |
-		go run ./tests/scripts/tally "$results"
-	if [ "${PIPESTATUS[*]}" != "0 0 0" ] && [ "$(count fail)" = "$failed_before" ]; then
-		record fail "$name"
-	fi
+		"$tally" "$results" "${part:-}"
+	case ${PIPESTATUS[*]} in
+	"0 0 0") ;;
+	*" 3") ;; # tally has recorded what failed
+	*) record fail "$name" ;;
+	esac
+}
+
+# build_tally DIR: builds the program that go_test needs.
+build_tally() {
+	tally=$1/tally
+	go build -o "$tally" ./tests/scripts/tally
+}
+
+declare -A background_tests=() # the names of those that are running, by process ID
+
+# start_go_test NAME ARGUMENT…: starts go_test in the background. Follow it with wait_for_go_tests.
+start_go_test() {
+	(
+		trap - INT QUIT # a background job would otherwise ignore Ctrl-C
+		go_test "$@"
+	) &
+	background_tests[$!]=$1
+}
+
+wait_for_go_tests() {
+	local pid
+	for pid in "${!background_tests[@]}"; do
+		wait "$pid" || record fail "${background_tests[$pid]}"
+	done
+	background_tests=()
 }
 
 # list_skips prints each reason once, with the first few tests that were skipped for it.

@@ -38,12 +38,23 @@ conda_install() {
 # install_node puts node and npm on the PATH: the machine's own if that is version 20 or later, else
 # conda-forge's, else Debian's. Debian 12 has version 18, on which the tests and linters also run.
 install_node() {
-	command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)' && return
+	command -v npm >/dev/null && has_recent_node && return
 	conda_install nodejs npm nodejs=20 || apt_install nodejs npm || return
 	hash -r
 }
 
-# install_basic_programs installs what make test needs, and prepares FUSE.
+# Debian's npm depends on hundreds of packages, and make test does not need it.
+install_node_without_npm() {
+	has_recent_node && return
+	conda_install nodejs node nodejs=20 || apt_install nodejs || return
+	hash -r
+}
+
+has_recent_node() {
+	command -v node >/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'
+}
+
+# install_basic_programs installs what make test needs, except for Node.js, and prepares FUSE.
 install_basic_programs() {
 	[ "$(id -u)" != 0 ] || prepare_fuse
 	apt_install fuse3 attr inotify-tools iproute2 procps python3 strace

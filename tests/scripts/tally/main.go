@@ -3,7 +3,10 @@
 // results.bash describes. A package that fails without a failing test, because it does not build or
 // crashes, counts as one failure.
 //
-//	go test -json ./... | tally RESULTS
+//	go test -json ./... | tally RESULTS [PART]
+//
+// PART, such as 1/4, is shown after the package's name if several processes share its tests. The
+// exit code is 3 if tally has recorded a failure.
 package main
 
 import (
@@ -34,10 +37,16 @@ const keptLines = 150
 // progressPeriod is how often a package that is still running gets a line of output.
 const progressPeriod = 30 * time.Second
 
-// A tally follows the packages of one run of go test.
+// exitRecordedFailure differs from the exit codes of log.Fatal and of a panic.
+const exitRecordedFailure = 3
+
+// A tally follows the packages of one run of go test. Several may share out and results, so each
+// line, and the output of each failed test, is a single write.
 type tally struct {
 	out, results io.Writer
+	part         string
 	packages     map[string]*packageRun
+	hasFailure   bool
 }
 
 // A packageRun counts a package's results, and buffers the output of its unfinished tests.
@@ -51,16 +60,22 @@ type packageRun struct {
 }
 
 func main() {
-	if len(os.Args) != 2 {
-		log.Fatal("usage: go test -json ./... | tally RESULTS")
+	if len(os.Args) != 2 && len(os.Args) != 3 {
+		log.Fatal("usage: go test -json ./... | tally RESULTS [PART]")
 	}
 	results, err := os.OpenFile(os.Args[1], os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o666)
 	if err != nil {
 		log.Fatal(err)
 	}
 	t := &tally{out: os.Stdout, results: results}
+	if len(os.Args) == 3 {
+		t.part = os.Args[2]
+	}
 	if err := t.read(os.Stdin); err != nil {
 		log.Fatal(err)
+	}
+	if t.hasFailure {
+		os.Exit(exitRecordedFailure)
 	}
 }
 
@@ -130,11 +145,11 @@ func (t *tally) finishTest(p *packageRun, e event) {
 	}
 	delete(p.outputs, e.Test)
 	p.counts[e.Action]++
-	fmt.Fprintf(t.results, "%s\t%s %s\t%s\n", e.Action, p.name, e.Test, reason)
+	t.record(e.Action, p.name+" "+e.Test, reason)
 
 	if e.Time.Sub(p.lastShown) >= progressPeriod {
 		p.lastShown = e.Time
-		fmt.Fprintf(t.out, "      %-48s %s so far\n", p.name, p.describeCounts())
+		fmt.Fprintf(t.out, "      %-48s %s so far\n", t.title(p), p.describeCounts())
 	}
 }
 
@@ -147,14 +162,28 @@ func (t *tally) finishPackage(p *packageRun, e event) {
 			t.show(p.outputs[unfinished])
 		}
 		if p.counts["fail"] == 0 {
-			fmt.Fprintf(t.results, "fail\t%s\t\n", p.name)
+			t.record("fail", p.name, "")
 		}
 	case len(p.counts) == 0: // the package has no tests
 		return
 	case p.counts["pass"] == 0:
 		status = "skip"
 	}
-	fmt.Fprintf(t.out, "%-5s %-40s %4.0f s  %s\n", status, p.name, e.Elapsed, p.describeCounts())
+	fmt.Fprintf(t.out, "%-5s %-40s %4.0f s  %s\n", status, t.title(p), e.Elapsed, p.describeCounts())
+}
+
+func (t *tally) record(result, name, reason string) {
+	if result == "fail" {
+		t.hasFailure = true
+	}
+	fmt.Fprintf(t.results, "%s\t%s\t%s\n", result, name, reason)
+}
+
+func (t *tally) title(p *packageRun) string {
+	if t.part == "" {
+		return p.name
+	}
+	return p.name + " (" + t.part + ")"
 }
 
 func (p *packageRun) describeCounts() string {

@@ -43,3 +43,20 @@ go: complaint
 		t.Errorf("results = %q, want %q", &results, wantResults)
 	}
 }
+
+func TestPartIsShownButNotRecorded(t *testing.T) {
+	in := `{"Action":"fail","Package":"a","Test":"Bad"}
+{"Action":"fail","Package":"a"}
+`
+	var out, results strings.Builder
+	part := &tally{out: &out, results: &results, part: "2/4"}
+	if err := part.read(strings.NewReader(in)); err != nil {
+		t.Fatal(err)
+	}
+	if want := "FAIL  a (2/4) "; !strings.HasPrefix(out.String(), want) {
+		t.Errorf("output = %q, want it to start with %q", &out, want)
+	}
+	if want := "fail\ta Bad\t\n"; results.String() != want || !part.hasFailure {
+		t.Errorf("results = %q, hasFailure = %t; want %q, true", &results, part.hasFailure, want)
+	}
+}
