@@ -71,6 +71,8 @@ install_test_programs() {
 	[ -d "$tools/job-queue/node_modules/p-queue" ] ||
 		npm install --prefix "$tools/job-queue" --loglevel=error --ignore-scripts --no-audit --no-fund p-queue@8.1.0 || return
 	unpack_prometheus || return
+	apt_install systemd libpcre2-8-0 || return
+	unpack_nginx || return
 	apt_install chromium
 }
 
@@ -88,6 +90,15 @@ unpack_prometheus() (
 	apt-get download -q -o APT::Sandbox::User=root prometheus || cannot_run "cannot download Debian's package prometheus" || return
 	dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/prometheus ./usr/bin/promtool || return
 	rm prometheus_*.deb
+)
+
+# unpack_nginx does the same for nginx.
+unpack_nginx() (
+	command -v nginx && return
+	cd "$tools" || return
+	apt-get download -q -o APT::Sandbox::User=root nginx || cannot_run "cannot download Debian's package nginx" || return
+	dpkg-deb --fsys-tarfile nginx_*.deb | tar -x --strip-components=3 ./usr/sbin/nginx || return
+	rm nginx_*.deb
 )
 
 # list_sources [PATTERN…]: lists the project's files whose paths match a pattern, by default all. It
