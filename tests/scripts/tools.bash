@@ -67,6 +67,7 @@ install_test_programs() {
 		util-linux perl ruby dash busybox bindfs curl jq \
 		python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet \
 		python3-fastapi python3-uvicorn || return
+	apt_install default-jdk-headless junit5 || return
 	install_node || return
 	[ -d "$tools/job-queue/node_modules/p-queue" ] ||
 		npm install --prefix "$tools/job-queue" --loglevel=error --ignore-scripts --no-audit --no-fund p-queue@8.1.0 || return
@@ -106,7 +107,7 @@ unpack_nginx() (
 list_sources() {
 	local pattern
 	for pattern in "${@:-*}"; do
-		find . -type d \( -name .git -o -name build -o -name 'demo.*' -o -name __pycache__ -o -name node_modules -o -name .venv \) -prune \
+		find . -type d \( -name .git -o -name build -o -name 'demo.*' -o -name __pycache__ -o -name node_modules -o -name .venv -o -name target \) -prune \
 			-o -type f -path "./$pattern" -print
 	done | cut -c3- | sort
 }
