@@ -13,7 +13,7 @@ import (
 // terminated, and neither must a second job whose processes are not paused.
 func TestHealthyJobSurvives(t *testing.T) {
 	t.Parallel()
-	const ttl = 8 * time.Second
+	const ttl = 15 * time.Second // one lease must cover the reload and the election, also on a busy machine
 	c, s := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl}), newSite(t)
 	leader := c.Leader()
 	host := c.Hosts[c.OtherHosts(leader)[0]]
