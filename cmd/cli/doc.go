@@ -5,6 +5,7 @@
 //	lockfs mount    cmd/internal/daemon
 //	lockfs run      cmd/internal/run
 //	lockfs invite   cmd/internal/invite, with lockfs join
+//	lockfs watch    cmd/internal/discovery, with lockfs register
 //	lockfs bench    cmd/internal/bench
 //	lockfs top      cmd/internal/top
 //	mount.lockfs    cmd/internal/fstab

@@ -164,6 +164,8 @@ func topicsOf(cmd *cobra.Command) []string {
 		return []string{"blocking"}
 	case "value", "commit", "events":
 		return []string{"values"}
+	case "register", "watch":
+		return []string{"discovery"}
 	case "mount":
 		return []string{"settings", "install"}
 	case "invite", "join", "hosts":

@@ -22,6 +22,7 @@ var commandsByTask = map[string][]helpGroup[string]{
 	"lockfs": {
 		{"Take locks", []string{"run", "hold", "commit"}},
 		{"Inspect and manage locks", []string{"ls", "why", "top", "jobs", "events", "deadlocks", "check", "revoke"}},
+		{"Publish and follow members and values", []string{"register", "watch"}},
 		{"Use a lock that your shell holds", []string{"value", "convert", "notices", "token"}},
 		{"Set up a cluster", []string{"mount", "invite", "join", "init", "keygen", "cert"}},
 		{"Operate a cluster", []string{"status", "hosts", "ready", "reload", "upgrade", "snapshot", "leave", "watchdog"}},

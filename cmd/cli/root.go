@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/bench"
 	"github.com/lockfs/lockfs/cmd/internal/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/discovery"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/fstab"
 	"github.com/lockfs/lockfs/cmd/internal/input"
@@ -37,6 +38,10 @@ func Main() int {
 
 	if daemon.IsIdle() {
 		return exit.Report(os.Stderr, daemon.WaitIdle())
+	}
+
+	if discovery.IsHolder() {
+		return exit.Report(os.Stderr, discovery.RunHolder())
 	}
 
 	awaited := daemon.IsAwaited()
@@ -67,7 +72,7 @@ func New() *cobra.Command {
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), jobsCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),
-		bench.Command(), versionCommand(), manCommand(), help,
+		discovery.RegisterCommand(), discovery.WatchCommand(), bench.Command(), versionCommand(), manCommand(), help,
 	)
 	root.SetHelpCommand(help)
 	return root

@@ -33,7 +33,7 @@ type Book struct {
 func Books() []Book {
 	return []Book{
 		{"User's guide", readPages("install", "tutorial", "concepts", "cron", "running", "locks", "values",
-			"blocking", "applications", "coordination", "views", "faq", "troubleshooting")},
+			"blocking", "applications", "coordination", "discovery", "views", "faq", "troubleshooting")},
 		{"Operator's guide", readPages("cluster", "production", "monitoring", "security", "fencing",
 			"upgrading", "backup", "recovery")},
 		{"Reference", readPages("guarantees", "reference", "settings", "details", "packages", "speed", "versions")},

@@ -1,0 +1,85 @@
+package discovery
+
+import (
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+)
+
+const registerHelp = `register lists NAME as a member of DIR, with VALUE, for as long as CMD runs. Without CMD, it runs
+until it is stopped. Follow the members with lockfs watch --members DIR. DIR is created if it does
+not exist, and is made ephemeral, so give the members a directory of their own.
+
+register never delays or terminates CMD because of lockfs. If the daemon is down, the cluster has no
+quorum or the name is taken, it says so, and registers as soon as it can.
+
+On SIGTERM, SIGINT or SIGQUIT, the member leaves the list, and register then forwards the signal to
+CMD. It waits at most 2 s for lockfs. SIGHUP, SIGUSR1, SIGUSR2, SIGALRM and SIGWINCH are forwarded
+without leaving the list.
+
+With --check, the member is listed only while the check passes. The check runs four times per TTL,
+and at least once a second while it fails. It is killed, and counts as failed, after half the TTL.`
+
+const (
+	defaultTTL = 10 * time.Second
+	minTTL     = time.Second
+)
+
+// RegisterCommand returns `lockfs register`.
+func RegisterCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "register [--check COMMAND [--ttl DURATION]] DIR/NAME VALUE [-- CMD [ARG…]]",
+		Short: "list a name and its value as a member while a command runs",
+		Long:  registerHelp,
+		Example: `  lockfs register /locks/web/$HOSTNAME 10.0.0.1:80 -- server
+  lockfs register --check 'curl -sf localhost' /locks/web/$HOSTNAME 10.0.0.1:80 -- server
+  lockfs register /locks/web/$HOSTNAME 10.0.0.1:80    # until it is stopped`,
+		Annotations: map[string]string{"exit": `  N   CMD's exit code, or 128+N if it was killed by signal N
+  0   (without CMD) stopped by a signal
+  64  usage error
+  65  (without CMD) no permission, VALUE is too large, or DIR has files to keep
+  66  (without CMD) DIR is not a directory
+  69  CMD cannot be executed, or (without CMD) the mount does not have the lock view
+  73  (without CMD) the mount is read-only`},
+	}
+	script := cmd.Flags().String("check", "", "list the member only while `COMMAND` succeeds in /bin/sh")
+	ttl := cmd.Flags().Duration("ttl", defaultTTL, "with --check, remove an unhealthy member within `DURATION`")
+	for _, name := range []string{"check", "ttl"} {
+		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions) // fails only for an unknown flag
+	}
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		argv, err := splitArguments(cmd, args, "DIR/NAME", "VALUE")
+		if err != nil {
+			return err
+		}
+		r := &registrar{registration: registration{Path: []byte(args[0]), Value: []byte(args[1])}}
+		if _, name := filepath.Split(args[0]); name == "" || name == "." || name == ".." {
+			return exit.Usagef("register", "%s has no NAME after the directory", args[0])
+		}
+
+		switch hasCheck := cmd.Flags().Changed("check"); {
+		case hasCheck && strings.TrimSpace(*script) == "":
+			return exit.Usagef("register", "--check is empty")
+		case !hasCheck && cmd.Flags().Changed("ttl"):
+			return exit.Usagef("register", "--ttl needs --check")
+		case *ttl < minTTL:
+			return exit.Usagef("register", "--ttl must be at least %v", minTTL)
+		case hasCheck:
+			r.check = &healthCheck{script: *script, ttl: *ttl}
+			r.registration.TTL = *ttl
+		}
+
+		if argv != nil {
+			if r.program, err = findProgram("register", argv); err != nil {
+				return err
+			}
+		}
+		return r.run()
+	}
+	return cmd
+}

@@ -1,0 +1,147 @@
+package discovery
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"iter"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/fs/client"
+)
+
+// An update is a state, unless one of its errors is set.
+type update struct {
+	state   state
+	outage  error // the state is unknown for now
+	failure error // the watch is over
+}
+
+// A source reads the states of a path. It keeps doing so while a command runs, so that the next
+// command gets the latest one.
+type source struct {
+	path         string
+	wantsMembers bool
+}
+
+// start returns a channel that has the latest update, unless that has been taken.
+func (s source) start(ctx context.Context) <-chan update {
+	updates := make(chan update, 1)
+	go s.follow(ctx, func(u update) { replace(updates, u) })
+	return updates
+}
+
+// follow treats the path as a file until it turns out to be a directory, and the other way round.
+// Before the daemon has started or the path is created, there is no telling which it will be.
+func (s source) follow(ctx context.Context, send func(update)) {
+	needsDirectory := s.wantsMembers || strings.HasSuffix(s.path, "/")
+	isDirectory := needsDirectory
+	for {
+		err := s.forward(s.states(ctx, isDirectory), send)
+		switch {
+		case !isDirectory && errors.Is(err, syscall.EISDIR):
+			isDirectory = true
+		case isDirectory && !needsDirectory && errors.Is(err, syscall.ENOTDIR):
+			isDirectory = false
+		default:
+			send(update{failure: s.explain(err)})
+			return
+		}
+	}
+}
+
+// forward sends the states and the outages, and returns the error that ends them.
+func (s source) forward(states iter.Seq2[state, error], send func(update)) error {
+	for current, err := range states {
+		switch {
+		case err == nil:
+			current.isMissing = len(current.entries) == 0 && isMissing(s.path)
+			send(update{state: current})
+		case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(s.path), errOtherView):
+			return errOtherView
+		case isOutage(err):
+			send(update{outage: err})
+		default:
+			return err
+		}
+	}
+	return errors.New("the watch has ended")
+}
+
+func isMissing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+func (s source) states(ctx context.Context, isDirectory bool) iter.Seq2[state, error] {
+	switch {
+	case s.wantsMembers:
+		return mapStates(client.FollowMembers(ctx, s.path), membersState)
+	case isDirectory:
+		return mapStates(client.FollowValues(ctx, s.path), valuesState)
+	default:
+		return mapStates(client.FollowFile(ctx, s.path), s.fileState)
+	}
+}
+
+func mapStates[T any](results iter.Seq2[T, error], toState func(T) state) iter.Seq2[state, error] {
+	return func(yield func(state, error) bool) {
+		for result, err := range results {
+			if !yield(toState(result), err) {
+				return
+			}
+		}
+	}
+}
+
+func (s source) fileState(value []byte) state {
+	if len(value) == 0 {
+		return state{}
+	}
+	return state{entries: []entry{{name: filepath.Base(s.path), value: string(value)}}}
+}
+
+func valuesState(values map[string][]byte) state {
+	s := state{isDirectory: true}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		s.entries = append(s.entries, entry{name: name, value: string(values[name])})
+	}
+	return s
+}
+
+func membersState(members map[string]client.Leader) state {
+	s := state{isDirectory: true}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		m := members[name]
+		s.entries = append(s.entries, entry{name: name, value: string(m.Value), host: m.Host, pid: m.PID, token: m.Token})
+	}
+	return s
+}
+
+// explain returns the message and the exit code for an error that has ended the watch.
+func (s source) explain(err error) error {
+	e := &exit.Error{Op: "watch", Path: s.path, Err: err}
+	switch {
+	case errors.Is(err, errOtherView):
+		return otherViewError("watch", s.path)
+	case errors.Is(err, client.ErrUnsupported):
+		e.What = "following a directory needs a daemon of version 0.12 or later"
+		e.Do = "upgrade this host's daemon"
+		e.Code = exit.Unavailable
+	case errors.Is(err, fs.ErrPermission):
+		e.What = "no permission"
+		e.Do = "watch needs to read the file, or to read and search the directory"
+	case errors.Is(err, syscall.ENOTDIR):
+		e.What = "a file is where a directory is needed"
+		e.Do = "to follow a file, give its path without --members or a final /"
+	case errors.Is(err, syscall.EFBIG):
+		e.What = causeOf(err).Error()
+	}
+	return e
+}
