@@ -10,12 +10,17 @@ lockfs_needs perl perl || exit 77
 lockfs_up 3 || exit 1
 export LOCKS LOCKS2=$lockfs_dir/b/locks LOCKS3=$lockfs_dir/c/locks
 
-passed=0 failed=0
+passed=0 failed=0 skipped=0
 for script in "${@:-$here/scripts/*.sh}"; do
 	for script in $script; do
 		name=$(basename "$script" .sh)
 		timeout 60 "$script" >"$lockfs_dir/output" 2>&1 </dev/null & # has its own process group
-		if wait $! && left=$(ls -A "$LOCKS") && [ -z "$left" ]; then
+		wait $!
+		status=$?
+		if [ "$status" = 77 ]; then # it needs a program that is missing
+			skipped=$((skipped + 1))
+			echo "examples/scripts/$name.sh: $(cat "$lockfs_dir/output")" >&2
+		elif [ "$status" = 0 ] && left=$(ls -A "$LOCKS") && [ -z "$left" ]; then
 			passed=$((passed + 1))
 		else
 			failed=$((failed + 1))
@@ -28,4 +33,5 @@ for script in "${@:-$here/scripts/*.sh}"; do
 done
 lockfs_down || failed=$((failed + 1))
 echo "examples: $passed passed, $failed failed"
-[ "$failed" = 0 ]
+[ "$failed" = 0 ] || exit 1
+[ "$skipped" = 0 ] || exit 77

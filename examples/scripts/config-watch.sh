@@ -6,6 +6,7 @@
 #
 # What ends it: a daemon restart. The programs then keep their old configuration and hear of no more
 # changes, so restart them with the daemon. After a partition, they catch up by themselves.
+# lockfs watch also continues after a restart.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)

@@ -24,7 +24,7 @@ func TestRecipesThroughShortInterruptions(t *testing.T) {
 	c, faulty, healthy := startHosts(t, harness.LongTTL)
 	work := newWorkDirectory(t)
 	s := scene{t: t, faulty: openTerminal(t, faulty, work), healthy: openTerminal(t, healthy, work)}
-	startWatchScript(s)
+	startFileWatch(s)
 	s.faulty.run("touch /locks/file")
 	startInotifywait(s, "inotify")
 

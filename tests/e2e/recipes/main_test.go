@@ -58,6 +58,13 @@ func consoleCommand(t *testing.T, page, start string) string {
 	return excerpt(t, page, `^\$ (`+regexp.QuoteMeta(start)+`.*?)(?: +#.*)?$`)
 }
 
+// backgroundCommand is like consoleCommand, for a line that starts a command in the background. It
+// omits the & and what follows it.
+func backgroundCommand(t *testing.T, page, start string) string {
+	t.Helper()
+	return excerpt(t, page, `^\$ (`+regexp.QuoteMeta(start)+`.*?) & `)
+}
+
 // cronCommand returns the command of the first crontab line that contains the given text.
 func cronCommand(t *testing.T, page, text string) string {
 	t.Helper()

@@ -9,6 +9,7 @@ const (
 	backupPage          = "cmd/manual/backup.md"
 	blockingPage        = "cmd/manual/blocking.md"
 	cronPage            = "cmd/manual/cron.md"
+	discoveryPage       = "cmd/manual/discovery.md"
 	fencingPage         = "cmd/manual/fencing.md"
 	locksPage           = "cmd/manual/locks.md"
 	recoveryPage        = "cmd/manual/recovery.md"
@@ -117,27 +118,52 @@ func serverStopsItsOwnWorkers(s scene) checks {
 	}}
 }
 
-func startWatchScript(s scene) {
-	s.faulty.install("watch.sh", codeBlock(s.t, valuesPage, "# watch.sh"))
+func startFileWatch(s scene) {
 	s.faulty.run("echo db1 >/locks/leader")
-	s.faulty.start("watch", "bash watch.sh /locks/leader")
-	s.faulty.awaitOutput("watch", "db1")
+	s.faulty.start("watch", "exec "+backgroundCommand(s.t, discoveryPage, "lockfs watch /locks/leader"))
+	s.faulty.awaitOutput("watch", "leader db1")
 }
 
-func watchScriptReportsTheOutage(s scene) checks {
-	startWatchScript(s)
-	if s.outage != partition {
-		return checks{during: func() { s.faulty.awaitExit("watch", 1) }}
-	}
+func fileWatchReportsTheOutage(s scene) checks {
+	startFileWatch(s)
 	return checks{
 		during: func() {
-			s.faulty.awaitOutput("watch", "no contact with the cluster")
+			s.faulty.awaitOutput("watch", "; waiting")
 			s.healthy.run("echo db2 >/locks/leader")
 		},
 		after: func() {
-			s.faulty.awaitOutput("watch", "db2")
+			s.faulty.awaitOutput("watch", "leader db2")
 			s.healthy.run("echo db3 >/locks/leader")
-			s.faulty.awaitOutput("watch", "db3")
+			s.faulty.awaitOutput("watch", "leader db3")
+			s.faulty.prints("grep -v ^lockfs: watch.out", "leader db1\nleader db2\nleader db3\n")
+			s.faulty.prints("grep -c '; waiting' watch.out", "1\n")
+		},
+	}
+}
+
+// memberRegistersAgain has a member and a follower on each host.
+func memberRegistersAgain(s scene) checks {
+	const both = "web1 10.0.0.1:80\nweb2 10.0.0.2:80\n"
+	s.faulty.start("web1", "exec "+backgroundCommand(s.t, discoveryPage, "lockfs register /locks/web/web1"))
+	s.healthy.start("web2", "exec "+backgroundCommand(s.t, discoveryPage, "lockfs register /locks/web/web2"))
+	s.faulty.follow("near", "--members /locks/web")
+	s.healthy.follow("far", "--members /locks/web")
+	s.faulty.awaitState("near", both)
+	s.healthy.awaitState("far", both)
+	return checks{
+		during: func() {
+			s.healthy.awaitState("far", "web2 10.0.0.2:80\n")
+			s.faulty.awaitOutput("near", "; waiting")
+			calls := s.faulty.run("cat near.calls")
+			s.faulty.awaitOutput("web1", "not listed: ")
+			s.healthy.start("web3", "exec lockfs register /locks/web/web3 10.0.0.3:80")
+			s.healthy.awaitState("far", "web2 10.0.0.2:80\nweb3 10.0.0.3:80\n")
+			s.faulty.prints("cat near.calls", calls)
+		},
+		after: func() {
+			s.healthy.awaitState("far", both+"web3 10.0.0.3:80\n")
+			s.faulty.awaitState("near", both+"web3 10.0.0.3:80\n")
+			s.faulty.mustBeRunning("web1")
 		},
 	}
 }

@@ -92,32 +92,6 @@ func configWatcherMissesChanges(s scene) checks {
 	}
 }
 
-func serviceDisappears(s scene) checks {
-	functions := scriptFunctions(s.t, "discovery.sh", "service", "list", "sees")
-	s.faulty.install("discovery.sh", functions+`work=.; c=$1; shift; exec 8<"$c/web@events"; "$@"`)
-	s.faulty.run("mkdir /locks/web; setfattr -n user.lockfs.ephemeral -v 1 /locks/web")
-	s.faulty.start("service", "discovery.sh /locks service /locks one 10.0.0.1:80")
-	s.healthy.run("sync /locks; discovery.sh /locks sees one=10.0.0.1:80")
-	s.faulty.start("client", "discovery.sh /locks sees two=10.0.0.2:80")
-	s.faulty.await("touch /locks/web; ls -l /proc/$(pgrep -f 'discovery.sh /locks sees two')/fd/8")
-	return checks{
-		during: func() {
-			s.faulty.awaitExit("service", exitLost)
-			s.healthy.run("discovery.sh /locks sees ''")
-			s.healthy.start("other", "discovery.sh /locks service /locks two 10.0.0.2:80")
-			if s.outage != partition {
-				s.faulty.fails("wait ${pid[client]}")
-			}
-		},
-		after: func() {
-			if s.outage == partition {
-				s.faulty.awaitExit("client", 0)
-			}
-			s.healthy.run("discovery.sh /locks sees two=10.0.0.2:80")
-		},
-	}
-}
-
 func standbyReplacesTheService(s scene) checks {
 	s.faulty.install("serve.sh", scriptFunctions(s.t, "health-check.sh", "serve")+`export TTL=10m INTERVAL=1; serve "$1" true job`)
 	s.faulty.install("job", endlessJob)

@@ -114,6 +114,26 @@ func (term *terminal) awaitOutput(name, text string) {
 	term.await(fmt.Sprintf("grep -qF '%s' %s.out", text, name))
 }
 
+// follow starts `lockfs watch` with a command that saves each state in NAME.state, and adds a line
+// to NAME.calls.
+func (term *terminal) follow(name, arguments string) {
+	term.t.Helper()
+	const save = `sh -c 'cat >$0.new; echo call >>$0.calls; mv $0.new $0.state'`
+	term.start(name, fmt.Sprintf("exec lockfs watch %s -- %s %s", arguments, save, name))
+}
+
+// awaitState waits until the command that follow has started was last given these lines.
+func (term *terminal) awaitState(name, lines string) {
+	term.t.Helper()
+	harness.WaitUntil(term.t, 2*time.Minute, fmt.Sprintf("%s has the state %q", name, lines), func() (string, bool) {
+		result := term.shell.Run("cat " + name + ".state")
+		if result.Code == 0 && result.Out == lines {
+			return "", true
+		}
+		return result.Out + term.shell.Run("tail -v ./*.out").Out, false
+	})
+}
+
 // awaitExit waits until a background command exits, checks its exit code, and returns its output.
 func (term *terminal) awaitExit(name string, code int) string {
 	term.t.Helper()
@@ -127,9 +147,10 @@ func (term *terminal) mustBeRunning(name string) {
 
 // Exit codes that the recipes mention.
 const (
-	exitBusy   = 1
-	exitLost   = 74
-	exitKilled = 137
+	exitBusy    = 1
+	exitRefused = 65
+	exitLost    = 74
+	exitKilled  = 137
 )
 
 // endlessJob stands in for a reader's own program. It says that it has started, and never ends.
