@@ -34,10 +34,10 @@ jobs:
           persist-credentials: false
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Install the C compiler for arm64
+      - name: Install the C compiler for arm64, and the JDK
         run: |
           apt-get update -q
-          apt-get install -q -y --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+          apt-get install -q -y --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross default-jdk-headless
       - run: make dist 2>&1 | tee "$RUNNER_TEMP/dist.log"
       - name: Check that nothing was skipped, and that the version matches the tag
         run: |

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# make dist: builds a release in build/dist. It writes SHA256SUMS and, for each architecture, an
-# archive, a .deb, an .rpm, a container image and the two libdlm packages. Builds are reproducible:
-# a commit yields the same bytes in any directory at any time, given the same compilers and
-# maintainer.
+# make dist: builds a release in build/dist. It writes SHA256SUMS, the Java package's jar and, for
+# each architecture, an archive, a .deb, an .rpm, a container image and the two libdlm packages.
+# Builds are reproducible: a commit yields the same bytes in any directory at any time, given the
+# same compilers and maintainer.
 #
 #   cmd/packaging/build.sh [ARCH…]   as in GOARCH (default: amd64 arm64)
 #   OUT=DIR                          write to DIR instead, replacing its contents
@@ -11,7 +11,8 @@
 #   DEBEMAIL=ADDRESS                 the maintainer's address (default: git's user.email)
 #
 # It needs git, GNU tar and Go. The packages also need a maintainer, and the libdlm packages need
-# make, readelf, and gcc for their architecture. It builds what it can, and lists what it skipped.
+# make, readelf, and gcc for their architecture. The jar needs a JDK. It builds what it can, and
+# lists what it skipped.
 set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
@@ -25,7 +26,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 main() {
-	local arch skipped=()
+	local arch skipped=() status=0
 	[ $# -gt 0 ] || set -- amd64 arm64
 	MAINTAINER=$(maintainer)
 	export MAINTAINER
@@ -50,6 +51,12 @@ main() {
 			release_libdlm "$arch"
 		fi
 	done
+	cmd/packaging/java.sh "$out" 2>"$work/log" || status=$?
+	case $status in
+	0) ;;
+	77) skipped+=("the Java package, because $(cat "$work/log")") ;;
+	*) cat "$work/log" >&2; return 1 ;;
+	esac
 	(cd "$out" && sha256sum -- * >"$work/sums" && mv "$work/sums" SHA256SUMS && cat SHA256SUMS)
 	[ ${#skipped[@]} = 0 ] || printf 'skipped %s\n' "${skipped[@]}" >&2
 }

@@ -6,7 +6,7 @@
 #                   build/packages, in its own namespaces, runs the image in a container, and runs
 #                   go install on this commit.
 #   run.sh quick    make test-dist: only the steps for this architecture that install nothing except
-#                   a missing compiler.
+#                   missing compilers and Maven.
 #   LIMIT=SECONDS   timeout for the steps in the fresh Debian (default: 900)
 set -u
 cd "$(dirname "$0")/../../.." || exit 1
@@ -20,12 +20,15 @@ built=(amd64 arm64)
 main() {
 	mkdir -p "$dir" && set_maintainer || exit 1
 	step compiler install_compiler
+	step java install_java_tools
 	step fresh_machine check_fresh_machine
 	step build build_first
 	step reproducible build_elsewhere
 	step contents check_contents
 	step program check_programs
 	step libdlm check_libdlm
+	step jar check_jar
+	step maven check_maven
 	[ "${1:-}" != quick ] || return 0
 	step lintian check_lintian
 	step next build_next
@@ -40,15 +43,22 @@ install_compiler() {
 	command -v aarch64-linux-gnu-gcc || install_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross
 }
 
-# check_fresh_machine builds without a working C compiler, and then without a maintainer.
+install_java_tools() {
+	install_packages default-jdk-headless maven junit5 libsurefire-java \
+		libmaven-{resources,compiler,jar,source,javadoc,install,deploy}-plugin-java
+}
+
+# check_fresh_machine builds without a working C compiler and JDK, and then without a maintainer.
 check_fresh_machine() {
 	local out=$dir/partial
 	mkdir -p "$dir/no-gcc" && ln -sf /bin/false "$dir/no-gcc/$(uname -m)-linux-gnu-gcc" || return 1
-	kinds() { sed -E 's/.*  ([a-z-]+)_.*_[a-z0-9]+/\1/' "$out/SHA256SUMS" | paste -sd' '; }
-	PATH=$dir/no-gcc:$PATH OUT=$out prints "skipped lockfs-libdlm for $arch" cmd/packaging/build.sh "$arch" &&
+	mkdir -p "$dir/no-jdk/bin" && ln -sf /bin/false "$dir/no-jdk/bin/javac" || return 1
+	kinds() { sed -E 's/.*  ([a-z-]+)(_.*_[a-z0-9]+|-[0-9.]*[0-9])/\1/' "$out/SHA256SUMS" | paste -sd' '; }
+	PATH=$dir/no-gcc:$PATH JAVA_HOME=$dir/no-jdk OUT=$out prints "skipped lockfs-libdlm for $arch" cmd/packaging/build.sh "$arch" |
+		grep 'skipped the Java package' >/dev/null &&
 		[ "$(kinds)" = 'lockfs.deb lockfs.image.tar lockfs.rpm lockfs.tar.gz' ] || return 1
 	DEBFULLNAME='' DEBEMAIL='' GIT_CONFIG=/dev/null OUT=$out prints 'set DEBFULLNAME and DEBEMAIL' cmd/packaging/build.sh "$arch" &&
-		[ "$(kinds)" = 'lockfs.image.tar lockfs.tar.gz' ] && rm -r "$out"
+		[ "$(kinds)" = 'lockfs.jar lockfs.image.tar lockfs.tar.gz' ] && rm -r "$out"
 }
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }
@@ -60,7 +70,7 @@ build_elsewhere() {
 	trap 'rm -rf "$copy"' EXIT
 	tar --create --exclude=./build . | tar --extract --directory="$copy" || return 1
 	(umask 077 && TZ=Asia/Tokyo CFLAGS=-g GOAMD64=v3 GOARM64=v9.0 OUT=$dir/elsewhere "$copy/cmd/packaging/build.sh" "$arch") || return 1
-	diff <(grep "_$arch\." "$dir/first/SHA256SUMS") "$dir/elsewhere/SHA256SUMS" && rm -rf "$dir/elsewhere"
+	diff <(grep -E "_$arch\.|\.jar$" "$dir/first/SHA256SUMS") "$dir/elsewhere/SHA256SUMS" && rm -rf "$dir/elsewhere"
 }
 
 # list_package prints the permissions, owners and names of the files of a .deb.
@@ -119,6 +129,42 @@ check_libdlm() {
 	done
 	[ -d "$dir/libdlm-arm64" ] || make libdlm CC=aarch64-linux-gnu-gcc LIBDLM="$dir/libdlm-arm64" || return 1
 	cc -pthread -I"$usr/include/lockfs" -o "$dir/counter" tests/e2e/libdlm/testdata/counter.c -L"$usr/lib/lockfs" -ldlm
+}
+
+# check_jar runs a program with the jar as a module.
+check_jar() {
+	local jar=("$dir"/first/lockfs-*.jar)
+	cat >"$dir/Use.java" <<-'END'
+		public class Use {
+			public static void main(String[] args) {
+				io.github.lockfs.Locks.in(java.nio.file.Path.of(args[0])).tryLock("key");
+			}
+		}
+	END
+	prints 'NotMountedException' java --module-path "${jar[0]}" --add-modules io.github.lockfs "$dir/Use.java" "$dir/keys" &&
+		[ ! -e "$dir/keys" ] && jar --list --file "${jar[0]}" | grep -x META-INF/LICENSE
+}
+
+# check_maven builds and tests a copy of the Java package with Debian's plugins, installs it, and
+# publishes it to a repository in a directory.
+check_maven() {
+	local work=$dir/maven repository suffix
+	local surefire=(/usr/share/maven-repo/org/apache/maven/surefire/surefire-junit-platform/[0-9]*)
+	rm -rf "$work" && mkdir "$work" && cp -rL /usr/share/maven-repo "$work/local" || return 1
+	cp -r --parents fs/java fs/client/testdata/keys.json "$work" && rm -rf "$work/fs/java/target" || return 1
+	# Maven refuses to deploy offline, so it gets a mirror that is a directory instead.
+	cat >"$work/settings.xml" <<-END
+		<settings><mirrors><mirror><id>debian</id><mirrorOf>*</mirrorOf><url>file://$work/local</url></mirror></mirrors></settings>
+	END
+	mvn --batch-mode --settings "$work/settings.xml" --file "$work/fs/java/pom.xml" -Dmaven.repo.local="$work/local" \
+		-Dsurefire.version="${surefire[0]##*/}" -DaltDeploymentRepository="test::file://$work/published" deploy || return 1
+	grep -q 'Tests run: [1-9]' "$work"/fs/java/target/surefire-reports/*.KeysTest.txt || return 1
+	for repository in local published; do
+		for suffix in .pom .jar -sources.jar -javadoc.jar; do
+			ls "$work/$repository"/io/github/lockfs/lockfs/*/lockfs-*[0-9]"$suffix" || return 1
+		done
+	done
+	rm -rf "$work"
 }
 
 check_lintian() { install_packages lintian && lintian --fail-on error "$dir"/first/*.deb; }
