@@ -119,13 +119,13 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 // CW, PW or EX, through the alias path@MODE. In a mount view without aliases, such as posix, that
 // user opens the file for writing instead, which takes no lock there.
 func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
-	open := lockfile.Open
+	open := openUnlessShuttingDown
 	if o.isAdoption() {
 		open = lockfile.OpenExisting
 	}
 	fd, err := o.openWithTimeout(func() (int, error) { return open(path, 0) })
 	hasNothingToAdopt := o.isAdoption() && errors.Is(err, unix.ENOENT)
-	if hasNothingToAdopt || errors.Is(err, errNoResponse) {
+	if hasNothingToAdopt || errors.Is(err, errNoResponse) || errors.Is(err, errShuttingDown) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 
@@ -150,6 +150,22 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 	return fd, granted, nil
+}
+
+// errShuttingDown stands for the daemon's answer to a lock request during its shutdown.
+var errShuttingDown = fmt.Errorf("%w", unix.ENOLCK)
+
+// openUnlessShuttingDown is like lockfile.Open, but does not create a file whose lock the daemon
+// would refuse. The daemon cannot prevent that itself, because this open requests no lock.
+func openUnlessShuttingDown(path string, flags int) (int, error) {
+	fd, err := lockfile.OpenExisting(path, flags)
+	if !errors.Is(err, unix.ENOENT) {
+		return fd, err
+	}
+	if hostState(path) == "draining" && unix.Access(filepath.Dir(path), unix.W_OK) == nil {
+		return -1, errShuttingDown
+	}
+	return lockfile.Open(path, flags)
 }
 
 // requestLock requests, converts or adopts the lock on fd, and waits until it is granted.
