@@ -11,9 +11,11 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 func commitCommand() *cobra.Command {
@@ -92,7 +94,19 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	if err != nil {
 		return commitError(dir, err)
 	}
+	warnIfEphemeral(dir)
 	return nil
+}
+
+// warnIfEphemeral warns that the values in dir will not last. The packages make a directory
+// ephemeral by default, so this is easy to miss.
+func warnIfEphemeral(dir string) {
+	var flag [1]byte
+	if _, err := unix.Getxattr(dir, state.XattrEphemeral, flag[:]); err != nil || flag[0] != '1' {
+		return
+	}
+	output.Linef(os.Stderr, "lockfs: commit %s: the directory is ephemeral, so each value is deleted with its file's next lock, "+
+		"even a reader's; keep settings in a directory that your application opens with keep_values", dir)
 }
 
 // commitError converts an error from ioc.Commit into an error for the user. It adds advice and

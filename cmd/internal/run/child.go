@@ -34,6 +34,8 @@ func (o *options) runCommand(path string, argv []string) error {
 		}
 	}
 
+	o.warnOfMissingDirectory(path)
+
 	acquire := o.acquireLock
 	switch {
 	case !o.schedule.period.IsZero():

@@ -6,8 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -33,6 +36,24 @@ func pathInMount(path string) (string, error) {
 		}
 	}
 	return abs, nil
+}
+
+// warnOfMissingDirectory warns if run is about to create a file for a path that ends with a slash.
+// That is no error, because scripts may rely on the file.
+func (o *options) warnOfMissingDirectory(path string) {
+	createsFile := o.slots == 0 && !o.isAdoption()
+	if !createsFile || !isSpelledAsDirectory(path) {
+		return
+	}
+	file, err := pathInMount(path)
+	if err != nil {
+		return
+	}
+	_, err = os.Stat(file)
+	if errors.Is(err, os.ErrNotExist) && unix.Access(filepath.Dir(file), unix.W_OK) == nil {
+		output.Linef(os.Stderr, "lockfs: run %s: there is no such directory, so this creates and locks a regular file; "+
+			"to lock a directory, create it first with mkdir; otherwise, omit the slash", path)
+	}
 }
 
 // missingTarget returns the target of a dangling symbolic link, which is the file that opening the
