@@ -39,15 +39,16 @@ const phaseLimit = 30 * time.Minute
 // cluster is a pair of daemons and the processes that hold locks on them. Errors are sticky: after
 // the first one, the methods that set up or measure a workload do nothing.
 type cluster struct {
-	program string
-	crowd   int // number of holders or goroutines that share a load; the same at both sizes
-	dir     string
-	network string
-	daemons [2]*exec.Cmd
-	holders []*exec.Cmd
-	phases  []phase
-	ended   time.Duration // CPU time of the commands and daemons that have exited
-	err     error
+	program   string
+	crowd     int // number of holders or goroutines that share a load; the same at both sizes
+	dir       string
+	network   string
+	daemons   [2]*exec.Cmd
+	holders   []*exec.Cmd
+	followers []*exec.Cmd
+	phases    []phase
+	ended     time.Duration // CPU time of the commands and daemons that have exited
+	err       error
 }
 
 // try calls f and records its error. If an earlier step has failed, try does nothing.
@@ -156,6 +157,7 @@ func (c *cluster) awaitSessionEnd(host int) {
 }
 
 func (c *cluster) close() {
+	c.killFollowers()
 	c.killHost(worker)
 	c.killHost(leader)
 	if err := os.RemoveAll(c.dir); err != nil {
@@ -173,9 +175,12 @@ func cpuTime(cmd *exec.Cmd) time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// totalCPU returns the CPU time of the daemons and of all lockfs commands.
+// totalCPU returns the CPU time of the daemons, the followers and all lockfs commands.
 func (c *cluster) totalCPU() time.Duration {
 	total := c.ended
+	for _, cmd := range c.followers {
+		total += cpuTime(cmd)
+	}
 	for _, cmd := range c.daemons {
 		if cmd != nil {
 			total += cpuTime(cmd)

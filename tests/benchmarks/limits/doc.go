@@ -6,6 +6,9 @@
 //
 // Usage: limits [-v] [-divide N] PROGRAM [LOAD…]
 //
+// The last LOAD, "followers", is a report instead. For each package, it prints the CPU use of an idle
+// follower of 1,000 members, and how soon that follower knows that a member was killed.
+//
 // # Operations whose cost is known to grow with the number of locks or waiters
 //
 //   - Unlocking a byte range checks one waiter for each distinct range that overlaps it.
@@ -26,6 +29,7 @@
 //   - seekdir(3) on a new directory stream scans the entries before the offset.
 //   - Interrupting a wait in an ioctl makes go-fuse scan all such waits.
 //   - A host failure scans all reported locks if any program is reading events.
+//   - Opening DIR/.lock@nl,values scans the directory, so a follower does that after each change.
 //   - Committing a value invalidates every open alias of its file.
 //   - Withdrawing a request from the middle of a queue moves up to half of the queue. A conversion
 //     may scan the whole queue.

@@ -33,9 +33,10 @@ const (
 
 // The ways in which a holder can take its locks.
 const (
-	sameFile   = "same"   // open the same path repeatedly
-	treeFiles  = "tree"   // open each file in the tree at the path
-	byteRanges = "ranges" // lock single bytes in the files of the tree
+	sameFile    = "same"    // open the same path repeatedly
+	treeFiles   = "tree"    // open each file in the tree at the path
+	byteRanges  = "ranges"  // lock single bytes in the files of the tree
+	memberFiles = "members" // lock the files whose names are the path and a number, and set their values
 )
 
 // treeFile returns the path of the i-th file in the generated tree at top.
@@ -46,9 +47,9 @@ func treeFile(top string, i int) string {
 // hold takes the given number of locks in concurrent helper processes, and waits until all are
 // held. It returns a function that maps a file's index to the PID of its holder.
 //
-// `way` selects what to lock: the file at path (sameFile), each file below path (treeFiles), or
-// single bytes of those files (byteRanges). The suffix, such as "@pr", is appended to each file
-// name to form an alias.
+// `way` selects what to lock: the file at path (sameFile), each file below path (treeFiles),
+// single bytes of those files (byteRanges), or the files of members (memberFiles). The suffix, such
+// as "@pr", is appended to each file name to form an alias.
 func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int) int) {
 	share := (count + c.crowd - 1) / c.crowd
 	if way == byteRanges {
@@ -103,6 +104,11 @@ func hold(args []string) error {
 			_, err = open(path, unix.O_RDONLY)
 		case treeFiles:
 			_, err = open(treeFile(path, first+i), unix.O_RDONLY)
+		case memberFiles:
+			var fd int
+			if fd, err = open(path+strconv.Itoa(first+i), unix.O_RDWR); err == nil {
+				err = setAddress(fd, first+i)
+			}
 		case byteRanges:
 			var fd int
 			if fd, err = files[i/rangesPerFile](); err == nil {

@@ -32,6 +32,7 @@ var loads = []load{
 	{"files", 1_040_000, files},
 	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "PR", 1000) }},
 	{"watchers", 15_000, watchers},
+	{"members", 10_000, members},
 	{"hosts", 60, hosts},
 }
 

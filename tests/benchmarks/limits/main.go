@@ -39,6 +39,12 @@ func main() {
 		}
 		return
 	}
+	if len(os.Args) == 3 && os.Args[1] == followCommand {
+		if err := follow(os.Args[2]); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 
 	divisor := flag.Int("divide", 1, "divide the sizes by `N`, for a short run")
 	flag.Parse()
@@ -46,14 +52,21 @@ func main() {
 		log.Fatal("usage: limits [-v] [-divide N] PROGRAM [LOAD…]")
 	}
 
+	isSelected := func(name string) bool { return flag.NArg() == 1 || slices.Contains(flag.Args()[1:], name) }
 	hasFailed := false
 	fmt.Printf("%-20s %-22s %8s %10s %10s %7s\n", "LOAD", "PHASE", "SIZE", "A TENTH", "WHOLE", "GROWTH")
 	for _, l := range loads {
-		if flag.NArg() > 1 && !slices.Contains(flag.Args()[1:], l.name) {
+		if !isSelected(l.name) {
 			continue
 		}
 		if err := compare(flag.Arg(0), l, max(l.limit / *divisor, min(l.limit, 1000))); err != nil {
 			log.Printf("WRONG: %s: %v", l.name, err)
+			hasFailed = true
+		}
+	}
+	if isSelected(followersReport) {
+		if err := reportFollowers(flag.Arg(0)); err != nil {
+			log.Printf("WRONG: %s: %v", followersReport, err)
 			hasFailed = true
 		}
 	}
