@@ -53,6 +53,7 @@ var works = []work{
 	{name: "fenced", step: writeUnderFlock, rest: restTime, hasJournal: true},
 	{name: "jobs", step: failJob, rest: 5 * restTime}, // each step starts five processes
 	{name: "holder", step: keepLock, rest: restTime},
+	{name: "members", step: findOwnMember, rest: restTime},
 	{name: "names", step: moveNames, rest: restTime},
 	{name: "lock-file", step: useLockFile, rest: restTime},
 	{name: "links", step: countByLink, rest: restTime},

@@ -284,6 +284,20 @@ func seesHistory(a *attempt) error {
 	return err
 }
 
+// seesValue returns a step that succeeds if the given values alias says anything about the file.
+func seesValue(name string) step {
+	return func(a *attempt) error {
+		text, err := os.ReadFile(a.path(name))
+		if err == nil && string(text) == "directory values=0\n" {
+			return errRefused
+		}
+		if err == nil && !strings.HasSuffix(string(text), " data=secret\n") {
+			return fmt.Errorf("the text is %q", text)
+		}
+		return err
+	}
+}
+
 func seesJob(a *attempt) error {
 	text, err := os.ReadFile(a.path("/.lockfs/jobs"))
 	if err == nil && !strings.Contains(string(text), " path=/"+a.dirName+"/job ") {
@@ -303,6 +317,16 @@ func checkSequencer(name string) step {
 }
 
 // The functions below set up an attempt. They run as root.
+
+func makeValue(a *attempt) { must(os.WriteFile(a.setupPath("job"), []byte("secret"), 0)) }
+
+func makeValueWith(filePerm, dirPerm uint32) func(*attempt) {
+	return func(a *attempt) {
+		makeValue(a)
+		must(unix.Chmod(a.setupPath("job"), filePerm))
+		must(unix.Chmod(a.setupPath(""), dirPerm))
+	}
+}
 
 func makeJobRecord(a *attempt) {
 	must(unix.Setxattr(a.setupPath("job"), job.Attribute, []byte("{}"), 0))
