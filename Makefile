@@ -197,7 +197,7 @@ test-servers: ## run the Python package in gunicorn, uWSGI and Celery through a 
 	@tests/system/servers/run.sh
 
 .PHONY: test-runtimes
-test-runtimes: ## test the packages under the oldest and newest Python, PyPy, the newest Node.js, Bun and Deno; needs root and micromamba
+test-runtimes: ## test the packages under the oldest and newest Python, PyPy, the newest Node.js, Bun, Deno, and Java 21 and 25; needs root and micromamba
 	@tests/system/runtimes/run.sh
 
 .PHONY: test-lvm
