@@ -67,7 +67,7 @@ install_test_programs() {
 		util-linux perl ruby dash busybox bindfs curl jq \
 		python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet \
 		python3-fastapi python3-uvicorn || return
-	apt_install default-jdk-headless junit5 || return
+	apt_install default-jdk-headless junit5 libc-l10n || return
 	install_node || return
 	[ -d "$tools/job-queue/node_modules/p-queue" ] ||
 		npm install --prefix "$tools/job-queue" --loglevel=error --ignore-scripts --no-audit --no-fund p-queue@8.1.0 || return
