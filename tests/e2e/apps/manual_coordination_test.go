@@ -27,10 +27,12 @@ def app(name):
             sys.exit()
         result.check_returncode()
     return call
-tenant, order_id, address = "a:b", "7", "web1"
+tenant, order_id, address, replica = "a:b", "7", "web1", "one"
 ship, migrate, call_partner, run_due_jobs = map(app, ["ship", "migrate", "call", "jobs"])
 connect, show, fill_cache, drop_cache = map(app, ["connect", "show", "fill", "drop"])
 roll_back, upgrade_schema = map(app, ["roll-back", "upgrade"])
+def route_to(addresses): app("route")(" ".join(addresses))
+def configure(host, port): app("configure")(host + b":" + port)
 async def run_next_job(token): run_due_jobs(token)
 %s
 %s`
@@ -40,10 +42,12 @@ const app = (name) => (...args) => {
   const { status } = spawnSync("bash", ["-c", 'app "$@"', "-", name, text], { stdio: "inherit" });
   if (status !== 0) process.exit(status === 3 ? 0 : 1);
 };
-const [tenant, orderId, address] = ["a:b", "7", "web1"];
+const [tenant, orderId, address, replica] = ["a:b", "7", "web1", "one"];
 const [ship, migrate, callPartner, runJobsUntil] = ["ship", "migrate", "call", "jobs"].map(app);
 const [connect, show, fillCache, dropCache] = ["connect", "show", "fill", "drop"].map(app);
 const runNextJob = runJobsUntil;
+const routeTo = (addresses) => app("route")(addresses.join(" "));
+const configure = (host, port) => app("configure")(host + ":" + port);
 %s
 %s`
 	goCoordination = `package main
@@ -55,7 +59,7 @@ func app(name string, argument any) error {
 	if cmd.ProcessState.ExitCode() == 3 { os.Exit(0) }
 	return err
 }
-const tenant, orderID, address = "a:b", "7", "web1"
+const tenant, orderID, address, replica = "a:b", "7", "web1", "one"
 func ship(_ context.Context, id string) error { return app("ship", id) }
 func migrate(_ context.Context, id string) error { return app("migrate", id) }
 func callPartner(_ context.Context, slot int) error { return app("call", slot) }
@@ -63,6 +67,8 @@ func runJobsUntil(_ context.Context, token uint64) error { return app("jobs", to
 var runNextJob = runJobsUntil
 func connect(address string) { app("connect", address) }
 func show(banner string) { app("show", banner) }
+func routeTo(addresses []string) { app("route", strings.Join(addresses, " ")) }
+func configure(host, port []byte) { app("configure", string(host)+":"+string(port)) }
 func fillCache(value []byte) { app("fill", string(value)) }
 func dropCache() { app("drop", "") }
 func must[T any](value T, err error) T { if err != nil { panic(err) }; return value }
@@ -112,6 +118,24 @@ var coordinationChecks = map[string]coordinationCheck{
 		script: "example",
 		want:   "show []\nshow [sale]\n",
 	},
+	"Register a member": {
+		app: "false",
+		script: `set -m; example & member=$!; disown
+until grep -qs token= web/.lock@nl,values; do kill -0 $member || exit; sleep 0.1; done
+echo "$(cat web/one) $(grep -c ^ttl= ../.lockfs/held/shop/web/one/EX*)"
+kill -- -$member; while [ -e web/one ]; do sleep 0.1; done`,
+		want: "web1 1\n",
+	},
+	"Follow the members": {
+		app:    `echo "$1 [$2]"; [ -n "$2" ] || exit 3; $BIN revoke web/two >/dev/null`,
+		script: "exec 9<>web/two; $BIN value 9 --set web2; example 9>&-",
+		want:   "route [web2]\nroute []\n",
+	},
+	"Follow all settings": {
+		app:    `echo "$*"; [ $2 = db1:1 ] || exit 3; $BIN commit settings host=db2 port=2`,
+		script: "$BIN commit settings host=db1 port=1; example",
+		want:   "configure db1:1\nconfigure db2:2\n",
+	},
 	"Yield a lock when it is wanted": {
 		app: `echo "$1 [$2]"; if [ $1 = fill ]; then flock settings/catalog echo writer & fi`,
 		// cat waits for the writer too.
@@ -141,7 +165,7 @@ type sectionExample struct{ heading, code string }
 // coordinationExamples returns the page's shared code in one language, and its other examples in order.
 func coordinationExamples(t *testing.T, language string) (shared string, others []sectionExample) {
 	t.Helper()
-	for section := range strings.SplitSeq(readFile(t, top+"/"+coordinationPage), "\n## ") {
+	for _, section := range regexp.MustCompile("\n##+ ").Split(readFile(t, top+"/"+coordinationPage), -1) {
 		heading, _, _ := strings.Cut(section, "\n")
 		for _, code := range codeBlocks(section, language) {
 			if heading == sharedSection {

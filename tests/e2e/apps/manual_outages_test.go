@@ -14,25 +14,29 @@ import (
 // until it is told to stop.
 const (
 	pythonThroughOutages = `import asyncio, sys
-tenant, address = "acme", "web1"
+tenant, address, replica = "acme", "web1", "one"
 def say(*words): print(*words, flush=True)
 def run_due_jobs(token): say("leads", token)
 async def run_next_job(token): say("leads", token); await asyncio.sleep(0.5)
 def connect(address): say("connects", address)
+def route_to(addresses): say("routes", *addresses)
+def configure(host, port): say("configures", host.decode())
 def show(banner): say("shows", banner)
 %s
 %s`
 	nodeThroughOutages = `import { setTimeout as sleep } from "node:timers/promises";
-const [tenant, address] = ["acme", "web1"];
+const [tenant, address, replica] = ["acme", "web1", "one"];
 const runNextJob = (signal, token) => (console.log("leads " + token), sleep(500, undefined, { signal }));
 const runJobsUntil = async (signal, token) => { for (;;) await runNextJob(signal, token); };
 const connect = (address) => console.log("connects", address);
+const routeTo = (addresses) => console.log("routes", ...addresses);
+const configure = (host) => console.log("configures " + host);
 const show = (banner) => console.log("shows", banner);
 %s
 %s`
 	goThroughOutages = `package main
 import ("context"; "fmt"; "os"; "time"; "github.com/lockfs/lockfs/fs/client")
-const tenant, address = "acme", "web1"
+const tenant, address, replica = "acme", "web1", "one"
 func runNextJob(ctx context.Context, token uint64) error {
 	fmt.Println("leads", token)
 	select {
@@ -45,6 +49,8 @@ func runJobsUntil(ctx context.Context, token uint64) (err error) {
 	return err
 }
 func connect(address string) { fmt.Println("connects", address) }
+func routeTo(addresses []string) { for _, address := range addresses { fmt.Println("routes", address) } }
+func configure(host, _ []byte) { fmt.Println("configures", string(host)) }
 func show(banner string) { fmt.Println("shows", banner) }
 func must[T any](value T, err error) T { if err != nil { panic(err) }; return value }
 func main() { must(0, example(context.Background())) }
@@ -64,10 +70,17 @@ var endlessExamples = map[string]string{
 	"Replace a leader that hangs": awaitNewTerm,
 	"Follow the leader":           `exec 9<>leaders/scheduler; $BIN value 9 --set web$ROUND; await "connects web$ROUND"`,
 	"Watch a value":               `echo sale$ROUND >settings/banner@ex,create; await "shows sale$ROUND"`,
+	"Register a member":           awaitNewRegistration,
+	"Follow the members":          `mkdir -p web; exec 9<>web/two; $BIN value 9 --set web$ROUND; await "routes web$ROUND"`,
+	"Follow all settings":         `$BIN commit settings host=db$ROUND; await "configures db$ROUND"`,
 }
 
 const (
 	awaitNewTerm = `is_new() { [ "$(grep ^leads $LOG | uniq | wc -l)" -gt $ROUND ]; }; until is_new; do pause; done`
+
+	awaitNewRegistration = `touch $LOG.tokens
+until grep -so 'token=[0-9]*' web/.lock@nl,values | grep -vxFf $LOG.tokens >$LOG.token; do pause; done
+cat $LOG.token >>$LOG.tokens`
 
 	// endlessPrelude fails with the log if the example has exited.
 	endlessPrelude = `LOG=%s ROUND=%d

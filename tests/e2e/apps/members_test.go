@@ -180,6 +180,15 @@ func TestDirectoryFollowersSeeEachKindOfChange(t *testing.T) {
 	}
 }
 
+func TestDirectoryFollowersWorkAtAMountPoint(t *testing.T) {
+	t.Parallel()
+	shell := harness.Start(t, "lock").Shell(t)
+	members := startDirectoryFollowers(t, shell, "$M", "members")
+	members.await("[]")
+	shell.MustRun("exec 9<>$M/m && $BIN value 9 --set up")
+	members.await("[m=up]")
+}
+
 func TestMembersStayListedThroughOutages(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: guaranteeTTL})

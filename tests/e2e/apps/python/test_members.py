@@ -4,13 +4,13 @@ import json
 import os
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from unittest import mock
 
 import lockfs
 from fixtures import OnFakes, OnMount
-from lockfs._listing import ListingReader
+from lockfs._listing import ValuesReader
 from lockfs._roster import Roster
 from test_locks import eventually
 
@@ -70,12 +70,11 @@ class Following:
 
     def test_unchanged_text_is_parsed_once(self) -> None:
         self.write("a", b"1")
-        parse = ListingReader._parse
-        with mock.patch.object(ListingReader, "_parse", autospec=True, side_effect=parse) as spy:
-            iterators = [self.locks.watch_all() for _ in range(3)]
-            for states in iterators:
-                self.assertEqual(next(states), {"a": b"1"})
-        self.assertEqual(spy.call_count, 1)
+        read = ValuesReader()
+        directory = self.locks._directory
+        values = read(directory, directory.prefix + ".lock")
+        self.assertEqual(values, {"a": b"1"})
+        self.assertIs(read(directory, directory.prefix + ".lock"), values)
 
 
 class Fake(Following, OnFakes, unittest.IsolatedAsyncioTestCase):
@@ -91,10 +90,14 @@ class Mounted(Following, OnMount, unittest.IsolatedAsyncioTestCase):
         return count
 
     def test_iterators_share_a_stream_that_closes_after_them(self) -> None:
-        self.write("a", b"1")
-        for _ in range(3):
-            next(self.locks.watch_all())
-            self.assertLessEqual(self.count_streams(), 1)
+        iterators = [self.locks.watch_all() for _ in range(3)]
+        for states in iterators:
+            next(states)
+        with ThreadPoolExecutor(3) as pool:
+            results = pool.map(next, iterators)
+            eventually(lambda: self.count_streams() == 1)
+            self.write("a", b"1")
+            self.assertEqual(list(results), [{"a": b"1"}] * 3)
         eventually(lambda: self.count_streams() == 0)
 
 
