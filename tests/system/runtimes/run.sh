@@ -57,5 +57,5 @@ for round; do
 	esac
 	echo "== $round"
 	PATH=$bin:$PATH LOCKFS_TEST_JS_RUNNER=js-test go test -count=1 -timeout 0 ./tests/e2e/apps \
-		-run '^Test(PythonSuite|PythonCoordination|PythonTasks|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|SlotWaitersPassADeadHost|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
+		-run '^Test(PythonSuite|PythonCoordination|PythonTasks|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|PythonFollowsDirectories|NodeFollowsDirectories|DirectoryFollowersSeeEachKindOfChange|DirectoryFollowersExplainWhatTheyCannotFollow|SlotWaitersPassADeadHost|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
 done
