@@ -55,7 +55,7 @@ func (l *testLeader) apply(cmds ...*statepb.Command) []state.Change {
 func (l *testLeader) takeNext() []*statepb.Command {
 	l.now, _ = l.NextDue()
 	cmds, _ := l.TakeDue(l.now, 0)
-	l.NoteResult(cmds)
+	l.NoteResult(l.now, cmds, true)
 	return cmds
 }
 

@@ -104,7 +104,7 @@ func (r *script) finishEntries(t *testing.T, areCommitted bool) {
 		if areCommitted {
 			r.apply(t, cmds...)
 		}
-		r.d.NoteResult(cmds)
+		r.d.NoteResult(r.now, cmds, areCommitted)
 	}
 	r.inFlight = nil
 }

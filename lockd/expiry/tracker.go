@@ -20,6 +20,9 @@ const (
 	// [Batch]. It is higher than renewalPausesPerTTL, so that a batch is acknowledged well before a
 	// host repeats its renewal.
 	batchPausesPerTTL = 40
+	// slowPausesPerTTL limits how far slow commits stretch the interval between renewal entries. It
+	// matches how often a host renews.
+	slowPausesPerTTL  = 5
 	gatherTimesPerTTL = 100 // how long the first renewal waits for others to share its entry
 )
 
@@ -47,6 +50,7 @@ type Tracker struct {
 	// renewalInFlight is the command with those renewals until NoteResult is called for it, and
 	// otherwise nil.
 	renewalInFlight *statepb.Command
+	lastCommitTime  int64 // how long the last such command took; 0 if it failed
 	// nextDeferredAt is when to propose the next entry that continues deferred work or an
 	// unfinished deadlock search. It is 0 if no such entry is needed.
 	nextDeferredAt int64
@@ -88,6 +92,7 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 	t.isLeader, t.hasBatches = true, view.HasRelays()
 	t.stateClock.observe(now, view)
 	t.renewalInFlight = nil
+	t.lastCommitTime = 0
 
 	clear(t.sessions)
 	for s := range view.Sessions() {
@@ -266,20 +271,30 @@ func (t *Tracker) canProposeRenewals() bool { return t.hasPending() && t.renewal
 
 // NoteResult records that an entry has been applied or has failed. cmds is what TakeDue returned
 // for it. The caller must call NextDue afterward.
-func (t *Tracker) NoteResult(cmds []*statepb.Command) {
-	if slices.Contains(cmds, t.renewalInFlight) {
-		t.renewalInFlight = nil
+func (t *Tracker) NoteResult(now int64, cmds []*statepb.Command, isApplied bool) {
+	if !slices.Contains(cmds, t.renewalInFlight) {
+		return
+	}
+	t.renewalInFlight = nil
+	t.lastCommitTime = 0
+	if isApplied {
+		t.lastCommitTime = now - t.lastProposed
 	}
 }
 
 // renewalsDue returns the time at which to propose the pending renewals. Two delays must both have
 // passed: a short one that lets more renewals join the first, and the minimum interval since the
 // previous renewal entry. Both are fractions of the shortest TTL among the pending renewals.
+//
+// After a slow commit, the log stays idle for a quarter of its duration. A follower cannot apply an
+// entry while it is storing the next, so its lease would otherwise be extended one sync later.
 func (t *Tracker) renewalsDue() int64 {
 	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {
 		pause = int64(t.shortestTTL) / batchPausesPerTTL
 	}
+	slowPause := min(t.lastCommitTime+t.lastCommitTime/4, int64(t.shortestTTL)/slowPausesPerTTL)
+	pause = max(pause, slowPause)
 	return max(t.firstPendingAt+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 

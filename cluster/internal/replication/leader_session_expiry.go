@@ -204,16 +204,16 @@ func (e *SessionExpirer) proposeDue() {
 			e.expiring[x.Session] = x
 		}
 		// If the entry fails, the hosts repeat their renewals, and the tracker its expiries.
-		if e.propose(cmds, func(error) { e.handleResult(cmds) }) != nil {
-			e.tracker.NoteResult(cmds)
+		if e.propose(cmds, func(err error) { e.handleResult(cmds, err) }) != nil {
+			e.tracker.NoteResult(now, cmds, false)
 		}
 	}
 }
 
-func (e *SessionExpirer) handleResult(cmds []*statepb.Command) {
+func (e *SessionExpirer) handleResult(cmds []*statepb.Command, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.tracker.NoteResult(cmds)
+	e.tracker.NoteResult(e.now(), cmds, err == nil)
 	e.proposeDue()
 }
 

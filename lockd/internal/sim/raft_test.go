@@ -393,7 +393,7 @@ func (h *host) proposeDue() {
 		tracker := h.tracker
 		h.s.raft.onCommit[string(entry)] = func() {
 			h.schedule(0, func() {
-				tracker.NoteResult(cmds)
+				tracker.NoteResult(h.monotonicTime(), cmds, true)
 				h.proposeDue()
 			})
 		}
