@@ -86,6 +86,7 @@ func (w *memberWatcher) watchMembers() {
 		w.dropRemovedHosts()
 		fullDisks.report(others)
 		slowDisks.report(others)
+		w.roster.isAnyDiskSlow.Store(len(slowDisks.reported) > 0)
 
 		l, _ := w.replica.leadership.get()
 		if l == nil {

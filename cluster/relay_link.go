@@ -191,7 +191,7 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 	u := l.uplink
 	defer u.relayState.setUpstream(&relay.Route{})
 	receiver := replication.FeedReceiver{Log: u.replica.relayedLog, Receive: l.receive}
-	watch := relay.NewWatch(int64(time.Since(u.startTime)), u.id(), u.config.leaderTimeout, u.replica.progress())
+	watch := relay.NewWatch(int64(time.Since(u.startTime)), u.id(), u.config.leaderTimeout, u.progress())
 	var route relay.Route
 	for ; err == nil; m, err = l.receive() {
 		if err := receiver.Handle(m); err != nil {
@@ -211,7 +211,7 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 		}
 		now := int64(time.Since(u.startTime))
 		watch.NoteMessage(now, route)
-		if err := watch.Check(now, u.replica.progress()); err != nil {
+		if err := watch.Check(now, u.progress()); err != nil {
 			return err
 		}
 	}
@@ -236,9 +236,10 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 
 // progress returns the counters that relay.Watch uses to decide whether this host's relay is
 // working.
-func (r *replica) progress() relay.Progress {
+func (u *uplink) progress() relay.Progress {
+	r := u.replica
 	return relay.Progress{
 		Committed: r.relayedLog.Committed(), LeaderIndex: r.router.LeaderIndex(),
-		Renewals: r.renewals.Load(), Leases: r.leases.Load(),
+		Renewals: r.renewals.Load(), Leases: r.leases.Load(), IsDiskSlow: u.roster.isAnyDiskSlow.Load(),
 	}
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -24,6 +25,8 @@ type roster struct {
 	port   *wire.Port               // set by Open
 	gossip *gossip.Gossip           // set by Open; nil if gossip is disabled
 	book   *raftadapter.AddressBook // set by Start
+
+	isAnyDiskSlow atomic.Bool // set by watchMembers
 }
 
 // isMember reports whether a host is on the state's host list or in the Raft configuration.

@@ -60,6 +60,7 @@ func TestWatch(t *testing.T) {
 		{"behind", root, func(now uint64) Progress { return Progress{LeaderIndex: now / 50} }, ErrBehind, 62},
 		{"slow", root, unanswered, ErrSlow, 30},
 		{"slow further up", root.Extend("x"), unanswered, ErrSlow, 40},
+		{"slow disks", root, func(now uint64) Progress { return Progress{Renewals: now / 10, IsDiskSlow: true} }, ErrSlow, 60},
 		{"cycle", root.Extend("self").Extend("x"), idle, ErrRoute, 1},
 		{"too deep", Route{Path: make([]string, maxDepth+1), HasContact: true}, idle, ErrRoute, 1},
 	} {

@@ -22,6 +22,10 @@ const HeartbeatsPerTimeout = 3
 // from the leader tolerates more.
 const maxRenewals = 3
 
+// maxRenewalsWithSlowDisks replaces maxRenewals while a voter's disk is slow. Renewals are then
+// probably slow through every relay, and a switch would lose the confirmations that are under way.
+const maxRenewalsWithSlowDisks = 6
+
 // Watch decides when a host should abandon its relay. Times are in nanoseconds on a monotonic
 // clock.
 type Watch struct {
@@ -42,6 +46,7 @@ type Progress struct {
 	LeaderIndex uint64 // a response from the leader showed that this index is committed
 	Renewals    uint64 // number of renewals that the host has sent
 	Leases      uint64 // number of renewals that have extended its lease
+	IsDiskSlow  bool   // some voter's disk is slow
 }
 
 // NewWatch returns a Watch for a host that a relay has just accepted. self is the host's ID, and
@@ -77,6 +82,10 @@ func (w *Watch) Check(now int64, p Progress) error {
 
 	depth := max(1, len(w.route.Path))
 	patience := int64(depth) * w.timeout / 2
+	renewalLimit := maxRenewals
+	if p.IsDiskSlow {
+		renewalLimit = maxRenewalsWithSlowDisks
+	}
 	switch {
 	case !w.route.canReach(w.self):
 		return ErrRoute
@@ -86,7 +95,7 @@ func (w *Watch) Check(now int64, p Progress) error {
 		return ErrPartitioned
 	case now-w.lastProgress >= w.timeout/2+patience:
 		return ErrBehind
-	case p.Renewals-w.renewalsDone >= uint64(maxRenewals+depth/2):
+	case p.Renewals-w.renewalsDone >= uint64(renewalLimit+depth/2):
 		return ErrSlow
 	}
 	return nil
