@@ -97,10 +97,16 @@ func TestConversionPassesNewRequestsAndSeesTheNewValue(t *testing.T) {
 }
 
 func TestOneOfTwoUpgradingReadersIsRefused(t *testing.T) {
+	for _, mode := range []client.Mode{client.PW, client.EX} {
+		t.Run(mode.String(), func(t *testing.T) { testUpgradingReaders(t, mode) })
+	}
+}
+
+func testUpgradingReaders(t *testing.T, mode client.Mode) {
 	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		upgrade := func(l *client.KeyLock) <-chan error {
 			return inBackground(func() error {
-				return errors.Join(l.Convert(t.Context(), client.EX, client.ConvertOptions{Timeout: time.Minute}), l.Unlock())
+				return errors.Join(l.Convert(t.Context(), mode, client.ConvertOptions{Timeout: time.Minute}), l.Unlock())
 			})
 		}
 		first := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})

@@ -268,6 +268,14 @@ both("wanted describes the new mode, and also reports a loss", async ({ locks, r
 
 // Modes and conversion
 
+both("a conversion from CR reads the value again", async ({ locks }) => {
+	await locks.using("a", { mode: "cr" }, async (lock) => {
+		await locks.using("a", { mode: "pw" }, ({ setValue }) => setValue("new"));
+		await lock.convert("pr");
+		assert.equal(lock.value.toString(), "new");
+	});
+});
+
 both("the six modes exclude each other as in OpenVMS", async ({ locks }) => {
 	const table = {
 		nl: "yyyyyy",
