@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
@@ -38,6 +39,27 @@ func checkMount(path string) error {
 		return errOtherView
 	}
 	return nil
+}
+
+// maxSymlinks is the number of symbolic links that the kernel follows in one path.
+const maxSymlinks = 40
+
+// resolveLinksIntoMount follows the symbolic links that lie outside a mount, even if their target does
+// not exist yet. Package client looks for the mount in a path's own directory.
+func resolveLinksIntoMount(path string) string {
+	for range maxSymlinks {
+		link := strings.TrimRight(path, "/")
+		dir, _ := filepath.Split(link)
+		target, err := os.Readlink(link)
+		if err != nil || !errors.Is(lockfile.CheckMounted(dir+"."), lockfile.ErrNotMounted) {
+			break
+		}
+		path = target
+		if !filepath.IsAbs(target) {
+			path = dir + target
+		}
+	}
+	return path
 }
 
 func isOutage(err error) bool {

@@ -28,6 +28,8 @@ type update struct {
 type source struct {
 	path         string
 	wantsMembers bool
+
+	target string // where path leads; set by follow
 }
 
 // start returns a channel that has the latest update, unless that has been taken.
@@ -40,6 +42,7 @@ func (s source) start(ctx context.Context) <-chan update {
 // follow treats the path as a file until it turns out to be a directory, and the other way round.
 // Before the daemon has started or the path is created, there is no telling which it will be.
 func (s source) follow(ctx context.Context, send func(update)) {
+	s.target = resolveLinksIntoMount(s.path)
 	needsDirectory := s.wantsMembers || strings.HasSuffix(s.path, "/")
 	isDirectory := needsDirectory
 	for {
@@ -61,9 +64,9 @@ func (s source) forward(states iter.Seq2[state, error], send func(update)) error
 	for current, err := range states {
 		switch {
 		case err == nil:
-			current.isMissing = len(current.entries) == 0 && isMissing(s.path)
+			current.isMissing = len(current.entries) == 0 && isMissing(s.target)
 			send(update{state: current})
-		case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(s.path), errOtherView):
+		case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(s.target), errOtherView):
 			return errOtherView
 		case isOutage(err):
 			send(update{outage: err})
@@ -82,11 +85,11 @@ func isMissing(path string) bool {
 func (s source) states(ctx context.Context, isDirectory bool) iter.Seq2[state, error] {
 	switch {
 	case s.wantsMembers:
-		return mapStates(client.FollowMembers(ctx, s.path), membersState)
+		return mapStates(client.FollowMembers(ctx, s.target), membersState)
 	case isDirectory:
-		return mapStates(client.FollowValues(ctx, s.path), valuesState)
+		return mapStates(client.FollowValues(ctx, s.target), valuesState)
 	default:
-		return mapStates(client.FollowFile(ctx, s.path), s.fileState)
+		return mapStates(client.FollowFile(ctx, s.target), s.fileState)
 	}
 }
 

@@ -41,6 +41,19 @@ func TestWatchCreatesNothing(t *testing.T) {
 	term.awaitState("directory", "a 3\n")
 }
 
+func TestWatchFollowsALinkIntoTheMount(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.run("ln -s /locks/d/a inner; ln -s inner leader; ln -s /locks/d settings")
+	term.follow("file", "leader")
+	term.follow("directory", "settings/")
+	term.awaitState("file", "")
+	term.awaitState("directory", "")
+	term.run("mkdir /locks/d; echo 1 >/locks/d/a")
+	term.awaitState("file", "leader 1\n")
+	term.awaitState("directory", "a 1\n")
+}
+
 func TestWatchPassesHostileNamesAndValues(t *testing.T) {
 	t.Parallel()
 	_, term := startOneHost(t)
