@@ -173,7 +173,8 @@ func (d *simDisk) wait(op storage.Operation) {
 	}
 
 	if op.Kind != storage.OpWrite {
-		time.Sleep(effort.RandomBelow(d.latency))
+		// The leader batches its entries only if even its fastest sync is slower than the network.
+		time.Sleep(d.latency/2 + effort.RandomBelow(d.latency/2))
 	}
 	if trouble, _ := d.condition(); trouble == diskIsSlow && op.Kind == storage.OpSync {
 		time.Sleep(effort.RandomBelow(slowestSync))
