@@ -118,6 +118,18 @@ var examples = [][]step{
 		lockStep(2, "a", "ex"), {Actor: 1, Op: "set", Name: releasedName, Value: "1"},
 		{Actor: 1, Op: "renew", Name: releasedName}, convertStep(1, releasedName, "pr"),
 	},
+	{ // A member is listed under its key once it has set a value. Its successor does not inherit that.
+		{Actor: 3, Op: "observeAll", Name: directoryName}, {Actor: 4, Op: "watchAll", Name: directoryName},
+		{Actor: 1, Op: "lead", Name: escapedKey, TTL: longTTL}, setStep(1, escapedKey, "1"), lockStep(2, escapedKey, "pw"),
+		lockStep(3, "a", "ex"), setStep(3, "a", "2"), {Actor: 1, Op: "renew", Name: escapedKey, TTL: 1},
+		setStep(2, escapedKey, "1"), setStep(3, "a", ""), {Actor: 2, Op: "leave"},
+	},
+	{ // A member is one for as long as it can write. A setting stays even if it is marked invalid.
+		lockStep(1, "a", "ex"), setStep(1, "a", "1"),
+		{Actor: 3, Op: "observeAll", Name: directoryName}, {Actor: 4, Op: "watchAll", Name: directoryName},
+		convertStep(1, "a", "pw"), convertStep(1, "a", "pr"), convertStep(1, "a", "ex"), setStep(1, "a", "1"),
+		lockStep(2, "a", "ex"), {Actor: 3, Op: "revoke", Name: "a"},
+	},
 }
 
 // parentExamples follow the others, and lock the parent of the keys' directory.
@@ -142,6 +154,10 @@ func lockStep(actor int, name, mode string) step {
 		return step{Actor: actor, Op: "lockDirectory", Mode: mode}
 	}
 	return step{Actor: actor, Op: "lock", Name: name, Mode: mode}
+}
+
+func setStep(actor int, name, value string) step {
+	return step{Actor: actor, Op: "set", Name: name, Value: value}
 }
 
 func convertStep(actor int, name, mode string) step {

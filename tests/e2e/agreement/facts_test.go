@@ -26,6 +26,8 @@ const (
 //	value KEY     the value, as read without a lock
 //	watch KEY N   all yields to actor N so far: value=VALUE, or unknown
 //	observe KEY N the same: HOST:PID #TOKEN value=VALUE, or nobody
+//	watchAll directory N, observeAll directory N
+//	              the same for each key in order: {KEY STATE, KEY STATE}, or unknown
 type reportedFacts map[string]string
 
 // expectedFacts has the texts that are right for each fact.
@@ -83,6 +85,18 @@ func normalizeTimeout(parts []string) string {
 }
 
 func describeTimeout(reasons []string) string { return timeoutPrefix + joinSorted(reasons) }
+
+// describeMap describes a yield of watchAll or observeAll.
+func describeMap[T any](states map[string]T, describe func(T) string) string {
+	if states == nil {
+		return "unknown"
+	}
+	var entries []string
+	for _, key := range slices.Sorted(maps.Keys(states)) {
+		entries = append(entries, key+" "+describe(states[key]))
+	}
+	return "{" + strings.Join(entries, ", ") + "}"
+}
 
 func joinSorted(parts []string) string {
 	return strings.Join(slices.Sorted(slices.Values(parts)), separator)

@@ -29,6 +29,10 @@ func runGoDriver([]string) int {
 			sc.startFollower(s, sc.watch)
 		case "observe":
 			sc.startFollower(s, sc.observe)
+		case "watchAll":
+			sc.startFollower(s, sc.watchAll)
+		case "observeAll":
+			sc.startFollower(s, sc.observeAll)
 		case "unfollow":
 			for _, cancel := range sc.actors[s.Actor].cancelFollowers {
 				cancel()
@@ -120,11 +124,7 @@ func (sc *goScenario) startFollower(s step, follow func(context.Context, step)) 
 
 func (sc *goScenario) watch(ctx context.Context, s step) {
 	for value, err := range sc.locks.Watch(ctx, s.Name) {
-		text := "unknown"
-		if value != nil {
-			text = "value=" + string(value)
-		}
-		sc.noteYield(followerName(s), text, err)
+		sc.noteYield(followerName(s), describeGoValue(value), err)
 	}
 }
 
@@ -132,10 +132,33 @@ func (sc *goScenario) observe(ctx context.Context, s step) {
 	for leader, err := range sc.locks.Observe(ctx, s.Name) {
 		text := "nobody"
 		if leader != nil {
-			text = fmt.Sprintf("%s:%d #%d value=%s", leader.Host, leader.PID, leader.Token, leader.Value)
+			text = describeGoLeader(*leader)
 		}
 		sc.noteYield(followerName(s), text, err)
 	}
+}
+
+func (sc *goScenario) watchAll(ctx context.Context, s step) {
+	for values, err := range sc.locks.WatchAll(ctx) {
+		sc.noteYield(followerName(s), describeMap(values, describeGoValue), err)
+	}
+}
+
+func (sc *goScenario) observeAll(ctx context.Context, s step) {
+	for members, err := range sc.locks.ObserveAll(ctx) {
+		sc.noteYield(followerName(s), describeMap(members, describeGoLeader), err)
+	}
+}
+
+func describeGoValue(value []byte) string {
+	if value == nil {
+		return "unknown"
+	}
+	return describeValue(string(value))
+}
+
+func describeGoLeader(leader client.Leader) string {
+	return fmt.Sprintf("%s:%d #%d value=%s", leader.Host, leader.PID, leader.Token, leader.Value)
 }
 
 func (sc *goScenario) noteYield(name, text string, err error) {

@@ -212,7 +212,8 @@ func (m *model) fileToRevoke(a *actor, s step) *file {
 	return m.files[s.Name]
 }
 
-// follow starts a watcher or an observer, next to any that other actors have for the same key.
+// follow starts a watcher or an observer, next to any that other actors have for the same key or
+// for the whole directory.
 func (m *model) follow(a *actor, s step) bool {
 	isRunning := slices.ContainsFunc(m.followers, func(f *follower) bool { return followerName(f.step) == followerName(s) })
 	m.followers = append(m.followers, &follower{step: s, file: m.files[s.Name], process: m.setup.processOf(a.number)})

@@ -168,6 +168,18 @@ func (m *model) checkDeposal(leader *lock) {
 // that is quickly replaced" (coordination.md, "Watch a value").
 func (m *model) checkLastWords() { m.rejectIf(len(m.followers) > 0) }
 
+// checkChanges rejects a step that changes several keys under watch_all or observe_all. Those "are two
+// commits" or two releases (applications.md, "Use a key's value"), so the state in between may be seen.
+func (m *model) checkChanges(oldEntries, newEntries []string) {
+	changes := 0
+	for i, old := range oldEntries {
+		if old != newEntries[i] {
+			changes++
+		}
+	}
+	m.rejectIf(changes > 1)
+}
+
 // checkVictim rejects a deadlock in which more than one request may be refused. The manual says which
 // request of a cycle fails, but not which of two cycles is broken first (locks.md, "Deadlocks").
 func (m *model) checkVictim(victim *lock) {

@@ -89,6 +89,8 @@ var stepKinds = []stepKind{
 	{op: "revoke", percent: 35, weight: 3, suits: (*actor).isIdle, draw: drawRevocation, apply: (*model).revoke},
 	{op: "watch", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
 	{op: "observe", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
+	{op: "watchAll", percent: 25, weight: 4, suits: (*actor).isIdle, draw: drawDirectory, apply: (*model).follow},
+	{op: "observeAll", percent: 25, weight: 4, suits: (*actor).isIdle, draw: drawDirectory, apply: (*model).follow},
 	{op: "unfollow", percent: 60, weight: 2, suits: (*actor).isIdle, apply: (*model).unfollow},
 	{op: "linger", percent: 10, weight: 2, suits: (*actor).isWaiting, apply: (*model).linger},
 }
@@ -110,6 +112,8 @@ func (m *model) apply(s step) bool {
 }
 
 func drawKey(g *generator, s *step) { s.Name = pick(g, g.keys) }
+
+func drawDirectory(_ *generator, s *step) { s.Name = directoryName }
 
 func drawLock(g *generator, s *step) {
 	drawKey(g, s)

@@ -33,6 +33,30 @@ function describeHolder({ host, pid, token }) {
 	return `${host}:${pid} #${token}`;
 }
 
+/** @param {Buffer | null} value */
+function describeValue(value) {
+	return value ? `value=${value}` : "unknown";
+}
+
+/** @param {lockfs.Leader | null} leader */
+function describeLeader(leader) {
+	return leader ? `${describeHolder(leader)} value=${leader.value}` : "nobody";
+}
+
+function describeMap(states, describe) {
+	if (!states) return "unknown";
+	const entries = [...states.keys()].sort().map((key) => `${key} ${describe(states.get(key))}`);
+	return `{${entries.join(", ")}}`;
+}
+
+/** How to describe what each kind of follower yields. */
+const followers = {
+	watch: describeValue,
+	observe: describeLeader,
+	watchAll: (values) => describeMap(values, describeValue),
+	observeAll: (members) => describeMap(members, describeLeader),
+};
+
 /** The end of a leader's function; see model_leaders_test.go. */
 async function resign(lock, campaign, { ttl }, { value }) {
 	campaign.abort(new CanceledError());
@@ -203,11 +227,10 @@ class Scenario {
 			case "revoke":
 				return this.#revoke(step);
 			case "watch":
-				return void this.#follow(step, (value) => (value ? `value=${value}` : "unknown"));
 			case "observe":
-				return void this.#follow(step, (leader) =>
-					leader ? `${describeHolder(leader)} value=${leader.value}` : "nobody",
-				);
+			case "watchAll":
+			case "observeAll":
+				return void this.#follow(step);
 			case "unfollow":
 				return this.actors.get(step.actor).followers.forEach((states) => states.return());
 			case "cancel":
@@ -232,12 +255,13 @@ class Scenario {
 		else this.locks.revoke(name);
 	}
 
-	async #follow({ op, name, actor }, describe) {
+	async #follow({ op, name, actor }) {
 		const fact = `${op} ${name} ${actor}`;
-		const states = this.locks[op](name, { signal: this.closing.signal });
+		const options = { signal: this.closing.signal };
+		const states = name === "directory" ? this.locks[op](options) : this.locks[op](name, options);
 		this.actors.get(actor).followers.push(states);
 		this.#yields.set(fact, []);
-		for await (const state of states) this.#yields.get(fact).push(describe(state));
+		for await (const state of states) this.#yields.get(fact).push(followers[op](state));
 		this.#yields.delete(fact);
 	}
 

@@ -157,7 +157,11 @@ class Scenario(common.BaseScenario):
     def states_of(self, step: Step) -> AsyncIterator[Any]:
         if step["op"] == "watch":
             return self.locks.awatch(step["name"])
-        return self.locks.aobserve(step["name"])
+        if step["op"] == "observe":
+            return self.locks.aobserve(step["name"])
+        if step["op"] == "watchAll":
+            return self.locks.awatch_all()
+        return self.locks.aobserve_all()
 
     async def report(self, keys: list[str]) -> Facts:
         facts = self.start_report()

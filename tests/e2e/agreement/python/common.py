@@ -6,7 +6,9 @@ driver_test.go and facts_test.go describe their protocol.
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import lockfs
@@ -193,5 +195,16 @@ def describe_slots(status: lockfs.Status) -> str:
     return "; ".join([f"waiters={status.waiters}", *processes])
 
 
+def describe_map(describe: Callable[[Any], str], states: dict[str, Any] | None) -> str:
+    if states is None:
+        return "unknown"
+    return "{" + ", ".join(f"{key} {describe(states[key])}" for key in sorted(states)) + "}"
+
+
 # How to describe what each kind of follower yields.
-FOLLOWERS = {"watch": describe_value, "observe": describe_leader}
+FOLLOWERS = {
+    "watch": describe_value,
+    "observe": describe_leader,
+    "watchAll": partial(describe_map, describe_value),
+    "observeAll": partial(describe_map, describe_leader),
+}

@@ -162,7 +162,11 @@ class Scenario(common.BaseScenario):
     def states_of(self, step: Step, stop: threading.Event) -> Iterator[Any]:
         if step["op"] == "watch":
             return self.locks.watch(step["name"], stop=stop)
-        return self.locks.observe(step["name"], stop=stop)
+        if step["op"] == "observe":
+            return self.locks.observe(step["name"], stop=stop)
+        if step["op"] == "watchAll":
+            return self.locks.watch_all(stop=stop)
+        return self.locks.observe_all(stop=stop)
 
     def report(self, keys: list[str]) -> Facts:
         facts = self.start_report()
