@@ -73,8 +73,7 @@ type driver struct {
 	answers *json.Decoder
 }
 
-func startDriver(name string, p process) (*driver, error) {
-	command := driverCommands[p.language]
+func startDriver(name string, p process, command []string) (*driver, error) {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../fs/python")
 	cmd.Stderr = os.Stderr

@@ -1,12 +1,16 @@
 package agreement
 
-// This file says which steps each language has a call for.
+// This file says how each language's driver is started, and which steps it has a call for.
 
 import (
 	"os"
 	"reflect"
 	"slices"
 	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/jvm"
 )
 
 const (
@@ -24,6 +28,17 @@ var driverCommands = map[string][]string{
 	node:          {"node", "node/driver.mjs"},
 	golang:        {os.Args[0], "client", golang},
 	inspector:     {os.Args[0], "client", inspector},
+}
+
+// findDriver returns the command of a language's driver. It skips the test if the runtime is missing.
+func findDriver(t *testing.T, language string) []string {
+	t.Helper()
+	if language == java {
+		return jvm.Compile(t, "java").Command("Driver")
+	}
+	command := driverCommands[language]
+	fixture.NeedPrograms(t, command[0])
+	return command
 }
 
 var javaOps = strings.Fields("lock lead resign set renew leave fail cancel revoke")

@@ -1,6 +1,6 @@
-// Package agreement is the specification that the Python, Node.js and Go packages share with their
-// stand-ins. It makes up scenarios, predicts each step with a model, and plays it through a small
-// driver in each language.
+// Package agreement is the specification that the Python, Node.js, Go and Java packages share with
+// their stand-ins. It makes up scenarios, predicts each step with a model, and plays it through a
+// small driver in each language.
 //
 //	scenario ──► model ──► expected facts ◄── compared ──► reported facts
 //	    │                                                       ▲
@@ -12,8 +12,9 @@
 // queue before the next step starts. The model rejects a step whose result would depend on timing;
 // see model_limits_test.go.
 //
-// To add a step, give it an entry in stepKinds, and a case in each driver. To check something more
-// after every step, add a fact to model_facts_test.go and to each driver's report.
+// To add a step, give it an entry in stepKinds, and a case in each driver whose language offers it
+// (languages_test.go). To check something more after every step, add a fact to model_facts_test.go
+// and to each driver's report.
 package agreement
 
 import (
@@ -23,7 +24,6 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/effort"
-	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -45,7 +45,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{golang: runGoDriver, inspector: runInspector})
 }
 
-// The default counts keep this test near 25 s of CPU time, because `make test` includes it.
+// The default counts keep Python, Node.js and Go near 25 s of CPU time in all, because `make test`
+// includes them.
 func TestStandInsFollowTheModel(t *testing.T) {
 	play := func(language string, count int) func(*testing.T) {
 		return func(t *testing.T) {
@@ -58,10 +59,11 @@ func TestStandInsFollowTheModel(t *testing.T) {
 	})
 	t.Run(node, play(node, 150))
 	t.Run(golang, play(golang, 150))
+	t.Run(java, play(java, 150))
 }
 
 func TestPackagesFollowTheModel(t *testing.T) {
-	for _, language := range []string{python, pythonThreads, node, golang} {
+	for _, language := range []string{python, pythonThreads, node, golang, java} {
 		t.Run(language, func(t *testing.T) {
 			s := setup{mounts: startMounts(t, 1), processes: []process{{language: language}}}
 			playScenarios(t, s, chooseCount(exampleCount+20, 300))
@@ -76,6 +78,10 @@ func TestMixedLanguagesFollowTheModel(t *testing.T) {
 
 func TestMixedHostsFollowTheModel(t *testing.T) {
 	playScenarios(t, setup{mounts: startMounts(t, 3), processes: mixedProcesses}, chooseCount(exampleCount+4, 300))
+}
+
+func TestJavaAmongOthersFollowsTheModel(t *testing.T) {
+	playScenarios(t, setup{mounts: startMounts(t, 3), processes: mixedProcessesWithJava}, chooseCount(exampleCount+4, 300))
 }
 
 // Each of two servers has two actors, whose locks the daemon counts as those of one process.
@@ -111,8 +117,9 @@ func startMounts(t *testing.T, hosts int) (mounts []string) {
 // playScenarios stops at the first scenario that fails, and prints it in its shortest form.
 func playScenarios(t *testing.T, s setup, count int) {
 	t.Helper()
+	var commands [][]string
 	for _, p := range s.processes {
-		fixture.NeedPrograms(t, driverCommands[p.language][0])
+		commands = append(commands, findDriver(t, p.language))
 	}
 	seed := effort.Seed(t)
 	numbers := scenarioNumbers(count)
@@ -122,7 +129,7 @@ func playScenarios(t *testing.T, s setup, count int) {
 	var players sync.WaitGroup
 	for range playerCount {
 		players.Go(func() {
-			p := &player{setup: s}
+			p := &player{setup: s, commands: commands}
 			defer p.stopDrivers()
 			defer func() { replays.Add(int64(p.replays)) }()
 			for number := range numbers {

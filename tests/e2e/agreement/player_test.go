@@ -32,6 +32,7 @@ var lastDirectory atomic.Int64
 // process at the same time, because the daemon would see deadlocks between them.
 type player struct {
 	setup        setup
+	commands     [][]string        // of each process's driver
 	drivers      []*driver         // one for each process, and then an inspector for each host
 	processNames map[string]string // by HOST:PID
 	replays      int               // of scenarios for which the machine was too slow
@@ -40,7 +41,7 @@ type player struct {
 func (p *player) startDrivers() error {
 	p.processNames = map[string]string{}
 	for i, process := range p.setup.processes {
-		d, err := startDriver(p.setup.processName(i), process)
+		d, err := startDriver(p.setup.processName(i), process, p.commands[i])
 		if err != nil {
 			return err
 		}
@@ -48,7 +49,7 @@ func (p *player) startDrivers() error {
 		p.processNames[fmt.Sprintf("%s:%d", p.setup.hostName(d.host), d.cmd.Process.Pid)] = d.name
 	}
 	for host := range p.setup.mounts {
-		d, err := startDriver("host "+p.setup.hostName(host), process{inspector, host})
+		d, err := startDriver("host "+p.setup.hostName(host), process{inspector, host}, driverCommands[inspector])
 		if err != nil {
 			return err
 		}
