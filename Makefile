@@ -113,7 +113,7 @@ chaos: ## run every workload under every fault, with 1,000 reloads, then the lea
 	$(LONG_TEST) -v -run TestValuesFollowTheModel ./tests/e2e/values -model-time $$((2 * $(CHAOS)))m
 
 .PHONY: agreement
-agreement: ## check the Python, Node.js and Go packages and their stand-ins against one model, with new random scenarios
+agreement: ## check the packages and their stand-ins against one model, with new random scenarios
 	$(LONG_TEST) -v -run TestStandIns ./tests/e2e/agreement -scenarios $(call scaled,2000)
 	$(LONG_TEST) -v -run . -skip TestStandIns ./tests/e2e/agreement -scenarios $(call scaled,300)
 
