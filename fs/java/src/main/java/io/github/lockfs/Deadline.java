@@ -7,13 +7,16 @@ import java.time.Duration;
  *
  * <p>If the JVM itself was paused, as by its collector, it has not heard from a healthy daemon
  * either. A ticking timer tells the two apart: after a late tick, the daemon gets one more tick to
- * answer.
+ * answer. That time is counted in steps, so that a second pause uses up only one of them.
  */
 final class Deadline {
+  private static final int STEPS_PER_TICK = 10;
+
   private final Runnable onExpiry;
   private volatile long time = System.nanoTime();
   private long tick;
   private boolean mayGrantExtraTick;
+  private int extraSteps;
   private boolean isTicking;
   private boolean isStopped;
 
@@ -68,7 +71,11 @@ final class Deadline {
     boolean isLate = now - dueAt > tick;
     if (isLate && left < tick && mayGrantExtraTick) {
       mayGrantExtraTick = false;
-      checkAfter(tick);
+      extraSteps = STEPS_PER_TICK;
+    }
+    if (extraSteps > 0) {
+      extraSteps--;
+      checkAfter(tick / STEPS_PER_TICK);
     } else if (left > 0) {
       checkAfter(Math.min(tick, left));
     } else {
