@@ -13,7 +13,8 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /** A directory of keys, and the file calls that set it up. They block. */
 record Directory(Path path, boolean keepsValues) {
-  private static final int PERMISSION_BITS = 07777;
+  static final int PERMISSION_BITS = 07777;
+
   private static final int SET_GROUP_ID = 02000;
   private static final int STICKY = 01000;
 

@@ -2,6 +2,7 @@ package io.github.lockfs;
 
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
+import java.nio.file.DirectoryNotEmptyException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.FileSystemException;
 import java.nio.file.NoSuchFileException;
@@ -62,6 +63,8 @@ enum Errno {
       return EACCES;
     } else if (failure instanceof FileAlreadyExistsException) {
       return EEXIST;
+    } else if (failure instanceof DirectoryNotEmptyException) {
+      return ENOTEMPTY;
     } else if (failure instanceof IOException e) {
       Errno errno = ofEnglishText(textOf(e));
       return errno != OTHER ? errno : Translations.find(textOf(e));

@@ -1,6 +1,8 @@
 package io.github.lockfs;
 
 import java.io.IOException;
+import java.nio.file.AccessDeniedException;
+import java.nio.file.DirectoryNotEmptyException;
 
 /** Turns the failures of system calls into exceptions that say what to do. */
 final class Failures {
@@ -18,13 +20,14 @@ final class Failures {
           at + "the Java package needs lockfs 0.11 or later; upgrade the daemon", cause);
       case EOPNOTSUPP -> new NotMountedException(at + NO_MOUNT, cause);
       case EACCES -> new LockException(
-          at + "this user cannot create or write the directory; " + accessAdvice(), cause);
+          at + "this user cannot create or write the directory; " + accessAdvice(cause), cause);
       case EPERM -> new LockException(
           at + "only the directory's owner can set it up, and its parent must not be ephemeral;"
               + " chown it, or use another directory",
           cause);
       case ENOTEMPTY -> new LockException(
-          at + "it has files to keep; use Locks.keepingValues, or give the keys a new directory",
+          at + "it has files to keep; use Locks.keepingValues, or give the keys a new directory"
+              + exampleOfFile(cause),
           cause);
       case EEXIST -> new LockException(
           at + "it is ephemeral and cannot keep values; use a new directory", cause);
@@ -47,7 +50,7 @@ final class Failures {
           at + "the daemon is shutting down, or a lock limit was reached; see lockfs status",
           cause);
       case EACCES, EPERM -> new LockException(
-          at + "this user cannot lock or create the key's file; " + accessAdvice(), cause);
+          at + "this user cannot lock or create the key's file; " + accessAdvice(cause), cause);
       case EROFS -> new LockException(at + "the mount is read-only; use a writable one", cause);
       case EFBIG -> new LockException(
           at + "the value is too large; store less, or raise the setting max-value", cause);
@@ -92,7 +95,15 @@ final class Failures {
         : new LockException(message, cause);
   }
 
-  private static String accessAdvice() {
-    return "give user " + System.getProperty("user.name") + " access with chown or chmod";
+  /** Uses what {@link Refusals#explain} has found out. */
+  private static String accessAdvice(Throwable cause) {
+    if (cause instanceof AccessDeniedException denial && denial.getReason() != null) {
+      return denial.getReason();
+    }
+    return "give this user access with chown or chmod";
+  }
+
+  private static String exampleOfFile(Throwable cause) {
+    return cause instanceof DirectoryNotEmptyException e ? " (found " + e.getFile() + ")" : "";
   }
 }

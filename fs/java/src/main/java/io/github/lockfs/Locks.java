@@ -86,7 +86,7 @@ public interface Locks {
 
   /**
    * Takes an exclusive lock if that needs no wait for another holder. It does wait for the
-   * cluster's answer, for 10 seconds at most. An interrupt has no effect, and stays pending.
+   * cluster's answer, for 15 seconds at most. An interrupt has no effect, and stays pending.
    *
    * @param key the key to lock
    * @return the lock, which the caller must close, or nothing if the key is busy

@@ -11,7 +11,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 /** A request on a mount. It decides which failures get another attempt. Nothing here blocks. */
 final class MountedAcquisition extends Acquisition {
   /** The daemon answers a try-lock within 5 s even in a partition, but not if it is frozen. */
-  private static final Duration MAX_TRY_LOCK_TIME = Duration.ofSeconds(10);
+  private static final Duration MAX_TRY_LOCK_TIME = Duration.ofSeconds(15);
 
   /** The daemon enforces a timeout itself. This is how long we wait for it to say so. */
   private static final Duration MAX_TIMEOUT_DELAY = Duration.ofMillis(150);
@@ -25,6 +25,7 @@ final class MountedAcquisition extends Acquisition {
   private final boolean isTryLock;
   private final long startedAt = System.nanoTime();
   private final AtomicInteger surprises = new AtomicInteger();
+  private final Runnable firstAttempt = this::attempt;
 
   // The monitor guards these.
   private boolean isSettled;
@@ -40,8 +41,14 @@ final class MountedAcquisition extends Acquisition {
 
   static Acquisition start(Directory directory, Request request) {
     MountedAcquisition acquisition = new MountedAcquisition(directory, request);
-    request.options().timeout().ifPresent(acquisition::startTimer);
-    acquisition.attempt();
+    if (acquisition.isTryLock) {
+      acquisition.attempt();
+    } else {
+      Admission.enter(acquisition.path, acquisition.firstAttempt);
+    }
+    if (request.options().timeout().isPresent()) {
+      acquisition.startTimer();
+    }
     return acquisition;
   }
 
@@ -55,22 +62,32 @@ final class MountedAcquisition extends Acquisition {
     return latest == null ? CompletableFuture.completedFuture(null) : latest.release();
   }
 
-  private synchronized void startTimer(Duration timeout) {
+  private synchronized void startTimer() {
+    if (isSettled) {
+      return;
+    }
     if (isTryLock) {
       timer = Threads.schedule(MAX_TRY_LOCK_TIME, this::giveUpOnDaemon);
     } else {
-      timer = Threads.schedule(timeout.plus(MAX_TIMEOUT_DELAY), this::timeOut);
+      timer = Threads.schedule(timeLeft().orElseThrow().plus(MAX_TIMEOUT_DELAY), this::timeOut);
     }
   }
 
   /** Ends the attempts. It returns true only once, to the caller that may complete the result. */
-  private synchronized boolean settle() {
-    boolean isFirst = !isSettled;
-    isSettled = true;
-    if (timer != null) {
-      timer.cancel(false);
+  private boolean settle() {
+    synchronized (this) {
+      if (isSettled) {
+        return false;
+      }
+      isSettled = true;
+      if (timer != null) {
+        timer.cancel(false);
+      }
     }
-    return isFirst;
+    if (!isTryLock) {
+      Admission.leave(path, firstAttempt);
+    }
+    return true;
   }
 
   private synchronized boolean isSettled() {
@@ -169,6 +186,7 @@ final class MountedAcquisition extends Acquisition {
         feed.retire(); // The daemon does not know this feed.
         prepareAgain(preparation, failure);
       }
+      case EACCES -> explainDenial(feed, failure);
       case ENOENT, EINVAL -> prepareAgain(preparation, failure);
       default -> failWith(failure);
     }
@@ -200,6 +218,11 @@ final class MountedAcquisition extends Acquisition {
           return refusal;
         };
     Threads.call(feed.values, check).exceptionally(outage -> outage).thenAccept(this::failWith);
+  }
+
+  private void explainDenial(Feed feed, Throwable denial) {
+    Threads.FileCall<Throwable> explain = () -> Refusals.explain(path, Errno.EACCES.exception());
+    Threads.call(feed.values, explain).exceptionally(e -> denial).thenAccept(this::failWith);
   }
 
   private void explainRefusal(Feed feed, Throwable refusal) {

@@ -70,10 +70,14 @@ final class Preparation {
   }
 
   private Void run() throws IOException {
-    directory.create();
-    feed = Feed.of(directory.path());
-    directory.applySetting();
-    return null;
+    try {
+      directory.create();
+      feed = Feed.of(directory.path());
+      directory.applySetting();
+      return null;
+    } catch (IOException e) {
+      throw Refusals.explain(directory.path(), e);
+    }
   }
 
   private void enqueue(Consumer<Preparation> action) {
