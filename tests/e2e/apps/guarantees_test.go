@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/jvm"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
@@ -25,15 +26,15 @@ import (
 //	ended:CLASS   the call has returned, with "ok" or an error
 //
 // BEHAVIOR is "plain", "impatient" (give up after 5 s), "forking" (start a child under the lock), or
-// "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go has neither). With
-// "renewing", the lock has a TTL of renewedTTL, which the work keeps renewing. Such work takes
+// "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go and Java have neither).
+// With "renewing", the lock has a TTL of renewedTTL, which the work keeps renewing. Such work takes
 // 1.5 s to stop, which is more than the notice of an ordinary lock.
 type entryPoint struct {
 	language, name     string
 	isLeader           bool
 	isByPath           bool   // such a call takes no TTL
 	file               string // if not empty, NAME is a directory, and this is the locked file in it
-	needsCurrentDaemon bool   // 0.10 or later
+	needsCurrentDaemon bool   // 0.10 or later, and for Java 0.11
 }
 
 var entryPoints = []entryPoint{
@@ -67,6 +68,10 @@ var entryPoints = []entryPoint{
 	{language: "go", name: "go-directory", file: ".lock", needsCurrentDaemon: true},
 	{language: "go", name: "go-slots", file: "1"},
 	{language: "go", name: "go-converted"},
+
+	{language: "java", name: "java-key", needsCurrentDaemon: true},
+	{language: "java", name: "java-async", needsCurrentDaemon: true},
+	{language: "java", name: "java-leader", isLeader: true, needsCurrentDaemon: true},
 }
 
 const (
@@ -245,6 +250,7 @@ var situations = map[string]situation{
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3", "node")
+	jvm.Need(t)
 	for name, situation := range situations {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -336,6 +342,7 @@ func (s *stage) start(behavior string) {
 		"python": python() + " -W ignore " + top + "/tests/e2e/apps/python/entry_points.py",
 		"node":   "node " + top + "/tests/e2e/apps/node/entry-points.mjs",
 		"go":     "$C entry-points",
+		"java":   java(s.t, "EntryPoints"),
 	} {
 		command += fmt.Sprintf(" $M/kept %s %s", s.logs, behavior)
 		for _, e := range s.entryPoints {

@@ -53,7 +53,7 @@ func python() string { return "env PYTHONPATH=" + top + "/fs/python python3 -B" 
 
 func languages(t *testing.T) []language {
 	t.Helper()
-	return languagesForOldDaemons(t)
+	return append(languagesForOldDaemons(t), language{"java", java(t, "Client")})
 }
 
 // languagesForOldDaemons leaves out Java, whose package needs version 0.11.
