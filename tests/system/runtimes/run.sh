@@ -2,8 +2,8 @@
 # make test-runtimes: runs the packages' suites and the table of guarantees under each runtime that
 # the manual lists. It needs root and micromamba.
 #
-# The tests call python3 and node, so each round puts other programs of those names on the PATH.
-# Arguments select rounds, as in `run.sh pypy-bun`.
+# The tests call python3 and node, so most rounds put other programs of those names on the PATH. The
+# rounds for Java set JAVA_HOME. Arguments select rounds, as in `run.sh pypy-bun`.
 set -eu
 cd "$(dirname "$0")/../../.."
 # shellcheck source=tests/scripts/tools.bash
@@ -13,7 +13,7 @@ if [ "$(id -u)" != 0 ] || ! command -v micromamba >/dev/null; then
 	echo "make test-runtimes needs root and micromamba" >&2
 	exit 1
 fi
-apt_install fuse3 attr iproute2 util-linux
+apt_install fuse3 attr iproute2 util-linux gcc libc6-dev libc-l10n junit5
 export DO_NOT_TRACK=1 DENO_NO_UPDATE_CHECK=1 DENO_DIR=$tools/deno-cache
 bin=$tools/runtimes
 mkdir -p "$bin"
@@ -26,9 +26,26 @@ provide() {
 	chmod +x "$bin/$1"
 }
 
-[ $# -gt 0 ] || set -- newest free-threaded pypy-bun oldest-deno
+# test_java VERSION: runs Java's tests with a JDK from conda-forge, and the machine's python3 and node.
+test_java() {
+	conda_install "runtime-openjdk-$1" javac "openjdk=$1"
+	install_node
+	local -x JAVA_HOME=$tools/runtime-openjdk-$1/lib/jvm
+	go test -count=1 -run . ./tests/e2e/javaunit
+	go test -count=1 -timeout 0 ./tests/e2e/apps \
+		-run '^Test(Java.*|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$' \
+		-skip 'TestGuarantees/(_0\.|through_an_upgrade)' # those daemons are too old for the package
+}
+
+rounds=(newest free-threaded pypy-bun oldest-deno java-21 java-25)
+[ $# -gt 0 ] || set -- "${rounds[@]}"
 for round; do
+	echo "== $round"
 	case $round in
+	java-21 | java-25)
+		test_java "${round#java-}"
+		continue
+		;;
 	newest)
 		provide python3 python=3.14 python3
 		provide node nodejs=26 node
@@ -51,11 +68,10 @@ for round; do
 		provide js-test deno=2.8 deno test --allow-all --unstable-detect-cjs --no-check
 		;;
 	*)
-		echo "no round $round; there are: newest free-threaded pypy-bun oldest-deno" >&2
+		echo "no round $round; there are: ${rounds[*]}" >&2
 		exit 2
 		;;
 	esac
-	echo "== $round"
 	PATH=$bin:$PATH LOCKFS_TEST_JS_RUNNER=js-test go test -count=1 -timeout 0 ./tests/e2e/apps \
 		-run '^Test(PythonSuite|PythonCoordination|PythonTasks|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|PythonFollowsDirectories|NodeFollowsDirectories|DirectoryFollowersSeeEachKindOfChange|DirectoryFollowersExplainWhatTheyCannotFollow|SlotWaitersPassADeadHost|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
 done
