@@ -129,11 +129,11 @@ func (h distantHost) timeCommit(t *testing.T, name string) time.Duration {
 	return time.Since(start)
 }
 
-// runBusyClients spreads 64 clients over the hosts, and lets each commit one command after another.
-// It returns the mean time that a command took.
-func runBusyClients(t *testing.T, hosts []distantHost, duration time.Duration) time.Duration {
+// runBusyClients spreads the clients over the hosts, and lets each commit one command after
+// another. It returns the mean time that a command took.
+func runBusyClients(t *testing.T, hosts []distantHost, clients int, duration time.Duration) time.Duration {
 	// The clients share a CPU, so that those of one batch come back one by one.
-	const clients, cpuTime = 64, 100 * time.Microsecond
+	const cpuTime = 100 * time.Microsecond
 	cpu := make(chan struct{}, 1)
 
 	var count, total atomic.Int64
@@ -165,20 +165,22 @@ func TestCostsOfABusyLog(t *testing.T) {
 		name      string
 		syncTimes []time.Duration
 		busyHosts int // the clients run on this many hosts, starting with the leader
+		clients   int
 		maxSyncs  float64
 	}{
-		{"slow disks", []time.Duration{5 * ms, 5 * ms, 5 * ms}, 3, 3.2},
-		{"one voter always responds last", []time.Duration{5 * ms, 5 * ms, 5*ms + ms/10}, 3, 3.2},
-		{"slow follower", []time.Duration{5 * ms, 5 * ms, 50 * ms}, 2, 3.2},
-		{"five voters", slices.Repeat([]time.Duration{5 * ms}, 5), 5, 4},
-		{"single voter", []time.Duration{5 * ms}, 1, 2},
-		{"very slow disks", slices.Repeat([]time.Duration{1500 * ms}, 3), 1, 3},
+		{"slow disks", []time.Duration{5 * ms, 5 * ms, 5 * ms}, 3, 64, 3.2},
+		{"one voter always responds last", []time.Duration{5 * ms, 5 * ms, 5*ms + ms/10}, 3, 64, 3.2},
+		{"slow follower", []time.Duration{5 * ms, 5 * ms, 50 * ms}, 2, 64, 3.2},
+		{"five voters", slices.Repeat([]time.Duration{5 * ms}, 5), 5, 64, 4},
+		{"single voter", []time.Duration{5 * ms}, 1, 64, 2},
+		// With more clients than their host has entries in flight, some would exceed the 5 s timeout.
+		{"very slow disks", slices.Repeat([]time.Duration{1500 * ms}, 3), 1, 2, 2.2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				syncTime := c.syncTimes[0]
 				hosts := startSlowHosts(t, ms, c.syncTimes...)
-				syncs := float64(runBusyClients(t, hosts[:c.busyHosts], 40*syncTime)) / float64(syncTime)
+				syncs := float64(runBusyClients(t, hosts[:c.busyHosts], c.clients, 40*syncTime)) / float64(syncTime)
 				t.Logf("a command waits for %.2f syncs", syncs)
 				if syncs > c.maxSyncs {
 					t.Errorf("a command waits for %.2f syncs, and the limit is %.2f", syncs, c.maxSyncs)
