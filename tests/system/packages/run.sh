@@ -54,8 +54,9 @@ check_fresh_machine() {
 	mkdir -p "$dir/no-gcc" && ln -sf /bin/false "$dir/no-gcc/$(uname -m)-linux-gnu-gcc" || return 1
 	mkdir -p "$dir/no-jdk/bin" && ln -sf /bin/false "$dir/no-jdk/bin/javac" || return 1
 	kinds() { sed -E 's/.*  ([a-z-]+)(_.*_[a-z0-9]+|-[0-9.]*[0-9])/\1/' "$out/SHA256SUMS" | paste -sd' '; }
-	PATH=$dir/no-gcc:$PATH JAVA_HOME=$dir/no-jdk OUT=$out prints "skipped lockfs-libdlm for $arch" cmd/packaging/build.sh "$arch" |
-		grep 'skipped the Java package' >/dev/null &&
+	PATH=$dir/no-gcc:$PATH JAVA_HOME=$dir/no-jdk OUT=$out prints "skipped lockfs-libdlm for $arch" \
+		cmd/packaging/build.sh "$arch" >"$out.log" &&
+		grep 'skipped the Java package' "$out.log" &&
 		[ "$(kinds)" = 'lockfs.deb lockfs.image.tar lockfs.rpm lockfs.tar.gz' ] || return 1
 	DEBFULLNAME='' DEBEMAIL='' GIT_CONFIG=/dev/null OUT=$out prints 'set DEBFULLNAME and DEBEMAIL' cmd/packaging/build.sh "$arch" &&
 		[ "$(kinds)" = 'lockfs.jar lockfs.image.tar lockfs.tar.gz' ] && rm -r "$out"
