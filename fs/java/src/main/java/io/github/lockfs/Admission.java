@@ -14,7 +14,7 @@ import java.util.Set;
  * daemon update all of those in the kernel. Thousands of them would stall the holder.
  */
 final class Admission {
-  private static final int MAX_ADMITTED = 64;
+  private static final int MAX_ADMITTED = 16;
 
   /** Has the keys that have requests. Its monitor also guards their fields. */
   private static final Map<Path, Admission> BY_KEY = new HashMap<>();
