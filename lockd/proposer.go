@@ -127,7 +127,11 @@ func (p *proposer) proposeEntry() bool {
 // failure, the queue backs off before it proposes its commands again.
 func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error) {
 	took := time.Duration(p.cfg.Now() - start)
+	disk, hasDisk := p.cfg.Log.(DiskLog)
+	isDiskSlow := hasDisk && disk.HasSlowSyncs()
+
 	p.mu.Lock()
+	q.SetDiskSlow(isDiskSlow)
 	if err == nil {
 		p.counts.Proposal.add(took)
 	} else {

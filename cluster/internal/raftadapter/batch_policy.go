@@ -16,6 +16,10 @@ const (
 	// followers are still working off earlier appends.
 	holdSyncs = 4
 
+	// slowSync is the shortest sync that HasSlowSyncs reports. With a faster disk, more entries cost
+	// more CPU time than they save.
+	slowSync = 3 * time.Millisecond
+
 	// A measurement counts for one or two of these periods. Round trips are measured with heartbeats,
 	// which are sent about twice a second.
 	syncPeriod      = time.Second
@@ -92,6 +96,13 @@ func (p *batchPolicy) holdLimit(leader raft.ServerID, servers func() []raft.Serv
 // holdLimit applies the transport's batchPolicy to the current configuration.
 func (t *Transport) holdLimit() time.Duration {
 	return t.batching.holdLimit(raft.ServerID(t.book.Self), t.book.Configured)
+}
+
+// HasSlowSyncs reports whether all recent appends to this host's log took slowSync or longer.
+func (t *Transport) HasSlowSyncs() bool {
+	t.batching.mu.Lock()
+	defer t.batching.mu.Unlock()
+	return t.batching.sync.get() >= slowSync
 }
 
 // recentMinimum is the shortest duration that was measured in the current period and the one before

@@ -298,6 +298,9 @@ var errNotOpen = errors.New("this daemon is taking over and has not opened its l
 // Propose implements lockd.Log.
 func (l *pendingLog) Propose(entry []byte, done func(error)) { l.node.Load().Propose(entry, done) }
 
+// HasSlowSyncs implements lockd.DiskLog.
+func (l *pendingLog) HasSlowSyncs() bool { return l.node.Load().HasSlowSyncs() }
+
 // Renew implements lockd.Log.
 func (l *pendingLog) Renew(session uint64, stamp int64) { l.node.Load().Renew(session, stamp) }
 

@@ -18,11 +18,22 @@ const (
 //
 //   - A second entry needs at least as many waiting commands as there are in flight.
 //   - To exceed usualEntries, an entry must be full (maxCommands).
-//   - maxEntries is never exceeded. More entries would delay session renewals, which go through the
-//     same log.
+//   - maxEntries is exceeded only by small entries on a slow disk (see below). More large entries
+//     would delay session renewals, which go through the same log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
+)
+
+// On a slow disk, a command that waits here for its predecessors misses the leader's next batch, and
+// so loses a whole sync. That costs more than an entry does, so a short queue may then have up
+// to slowDiskEntries in flight. Such an extra entry needs only 1/slowDiskShare as many commands as
+// there are in flight, and may have at most slowDiskBytes.
+const (
+	slowDiskEntries  = 8
+	slowDiskShare    = 4
+	slowDiskCommands = 256
+	slowDiskBytes    = 16 << 10
 )
 
 // maxInFlightCommands limits the number of commands that are proposed but not yet applied. Without
@@ -46,6 +57,7 @@ type Queue[L any] struct {
 	failed       bool // a proposal failed: resend everything once no entry is in flight
 	isBackingOff bool
 	backoff      time.Duration
+	isDiskSlow   bool
 }
 
 // NewQueue returns an empty queue for a new session.
@@ -139,7 +151,21 @@ func (q *Queue[L]) CanPropose() bool {
 	}
 	hasRoom := q.entries < most && q.sent < maxInFlightCommands
 	awaitsRetry := q.failed || q.isBackingOff
-	return waiting > 0 && hasRoom && !awaitsRetry
+	return waiting > 0 && !awaitsRetry && (hasRoom || q.hasRoomOnSlowDisk(waiting))
+}
+
+// SetDiskSlow tells the queue whether the log's disk is slow, which allows more entries in flight.
+func (q *Queue[L]) SetDiskSlow(isSlow bool) { q.isDiskSlow = isSlow }
+
+func (q *Queue[L]) hasRoomOnSlowDisk(waiting int) bool {
+	if !q.isDiskSlow || q.entries >= slowDiskEntries || waiting*slowDiskShare < q.sent || len(q.list) > slowDiskCommands {
+		return false
+	}
+	size := 0
+	for _, c := range q.list[q.sent:] {
+		size += c.size()
+	}
+	return size <= slowDiskBytes
 }
 
 // TakeForEntry returns the commands for the next entry. The caller must call EntryDone when the
