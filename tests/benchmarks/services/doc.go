@@ -1,5 +1,5 @@
 // Command services benchmarks lockfs against other lock services, on one machine and in a single
-// run. Start it with make bench-peers. It has five parts, of which the first is "loopback":
+// run. Start it with make bench-peers. It has six parts, of which the first is "loopback":
 //
 //	services ─► three lockfs daemons (real mounts), etcd, ZooKeeper, Redis, Consul if installed:
 //	            on loopback, with fsync
@@ -9,6 +9,9 @@
 //
 // The "packages" part compares the Go, Python and Node.js packages with the bare alias, and with
 // redis-py, kazoo, redlock and etcd3. It writes packages.md.
+//
+// The "members" part compares ObserveAll with etcd's prefix watch: it measures the time from a
+// registration until a follower on another host has it. It writes members.md.
 //
 // Two parts add latency, using proxies between the servers of lockfs, etcd and ZooKeeper:
 //

@@ -36,7 +36,7 @@ type options struct {
 	baselines               baselines
 }
 
-const allParts = "loopback,packages,trips,network,network-packages"
+const allParts = "loopback,packages,members,trips,network,network-packages"
 
 // allWorkloads ends with W5, because the servers that it restarts are not warmed up again.
 const allWorkloads = "W2,W1,W3,W6,W7,W8,W9,flock,kept,sure,mixed,W4,W5"
@@ -144,6 +144,9 @@ func (o options) measureParts(ctx context.Context) (err error) {
 	}
 	if err == nil && slices.Contains(parts, "packages") {
 		err = o.measurePackages(ctx, topology{voters: nodeCount}, packageWorkloads)
+	}
+	if err == nil && slices.Contains(parts, "members") {
+		err = o.measureMembers(ctx)
 	}
 	if err == nil && slices.Contains(parts, "trips") {
 		err = o.measureRoundTrips(ctx)

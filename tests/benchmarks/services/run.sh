@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # make bench-peers: compares lockfs with other lock services (see doc.go). It installs them, which
 # needs root on Debian, builds everything, and writes the results to build/peers. Example arguments:
-# -short, -parts loopback,packages,trips,network,network-packages, -only SERVICE,…,
+# -short, -parts loopback,packages,members,trips,network,network-packages, -only SERVICE,…,
 # -workloads W1,W3, -rounds N, -for 2s, -warm-up 30s, -limit 40m, -sync-delay 5ms,
 # -network-delay 40ms, -baseline NAME=/path/to/lockfs.
 set -u
