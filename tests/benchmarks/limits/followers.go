@@ -41,9 +41,8 @@ func reportFollowers(program string) error {
 	defer c.close()
 	c.start()
 	c.registerMembers(followedMembers)
-	daemonsAlone, _ := c.measureIdleShares(nil)
 
-	fmt.Printf("\nA follower of %d members; the idle CPU is a share of one core, and the daemons alone use %.2f%%.\n", followedMembers, daemonsAlone)
+	fmt.Printf("\nA follower of %d members; the idle CPU is a share of one core, and includes all that both daemons do.\n", followedMembers)
 	fmt.Printf("%-10s %14s %14s %14s %14s\n", "LANGUAGE", "IDLE: ITSELF", "IDLE: DAEMONS", "KILL: MEDIAN", "KILL: LONGEST")
 	for _, l := range languages {
 		cmd := l.command(c.path(leader, "web"))
@@ -64,9 +63,13 @@ func reportFollowers(program string) error {
 		}
 
 		slices.Sort(delays)
-		fmt.Printf("%-10s %13.2f%% %+13.2f%% %14v %14v\n", l.name, itself, daemons-daemonsAlone,
+		fmt.Printf("%-10s %13.2f%% %13.2f%% %14v %14v\n", l.name, itself, daemons,
 			delays[len(delays)/2].Round(100*time.Microsecond), slices.Max(delays).Round(100*time.Microsecond))
 	}
+
+	// This comes last, because the daemons have background work for a while after the registrations.
+	daemons, _ := c.measureIdleShares(nil)
+	fmt.Printf("%-10s %14s %13.2f%%\n", "none", "", daemons)
 	return c.err
 }
 
