@@ -41,6 +41,8 @@ func reportFollowers(program string) error {
 	defer c.close()
 	c.start()
 	c.registerMembers(followedMembers)
+	// For some seconds after the registrations, the daemons are busier, also without a follower.
+	afterRegistrations, _ := c.measureIdleShares(nil)
 
 	fmt.Printf("\nA follower of %d members; the idle CPU is a share of one core, and includes all that both daemons do.\n", followedMembers)
 	fmt.Printf("%-10s %14s %14s %14s %14s\n", "LANGUAGE", "IDLE: ITSELF", "IDLE: DAEMONS", "KILL: MEDIAN", "KILL: LONGEST")
@@ -67,9 +69,8 @@ func reportFollowers(program string) error {
 			delays[len(delays)/2].Round(100*time.Microsecond), slices.Max(delays).Round(100*time.Microsecond))
 	}
 
-	// This comes last, because the daemons have background work for a while after the registrations.
 	daemons, _ := c.measureIdleShares(nil)
-	fmt.Printf("%-10s %14s %13.2f%%\n", "none", "", daemons)
+	fmt.Printf("%-10s %14s %13.2f%% (%.2f%% right after the registrations)\n", "none", "", daemons, afterRegistrations)
 	return c.err
 }
 
