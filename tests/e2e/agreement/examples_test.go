@@ -130,6 +130,12 @@ var examples = [][]step{
 		convertStep(1, "a", "pw"), convertStep(1, "a", "pr"), convertStep(1, "a", "ex"), setStep(1, "a", "1"),
 		lockStep(2, "a", "ex"), {Actor: 3, Op: "revoke", Name: "a"},
 	},
+	{ // Two readers that convert are a deadlock in PW too.
+		lockStep(1, "a", "pr"), lockStep(2, "a", "pr"), convertStep(1, "a", "pw"), convertStep(2, "a", "pw"),
+	},
+	{ // A conversion from CR reads the value that a writer has set in the meantime.
+		lockStep(1, "a", "cr"), lockStep(2, "a", "pw"), setStep(2, "a", "1"), {Actor: 2, Op: "leave"}, convertStep(1, "a", "pr"),
+	},
 }
 
 // parentExamples follow the others, and lock the parent of the keys' directory.
