@@ -7,8 +7,8 @@
 //	         service in turn
 //	      ─► results.json, table.md, ratios.svg
 //
-// The "packages" part compares the Go, Python and Node.js packages with the bare alias, and with
-// redis-py, kazoo, redlock and etcd3. It writes packages.md.
+// The "packages" part compares the Go, Python, Node.js and Java packages with the bare alias, and
+// with redis-py, kazoo, redlock, etcd3 and Curator. It writes packages.md.
 //
 // The "members" part compares ObserveAll with etcd's prefix watch: it measures the time from a
 // registration until a follower on another host has it. It writes members.md.

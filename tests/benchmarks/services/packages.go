@@ -56,8 +56,18 @@ func (w packageWorkload) suits(c packageClient) bool {
 	case semaphoreKey:
 		return c.name == "Python: lockfs" || c.name == "Python: kazoo"
 	}
+	if strings.HasPrefix(c.name, "Java:") {
+		return false // two dozen JVMs would measure their JIT compilers
+	}
 	return c.service.Kind == ownService // most others have no queue, so one process would keep the lock
 }
+
+// curatorClasspath names Debian's JAR file, which refers to those that it needs, and a logger that is
+// silent.
+const curatorClasspath = "/usr/share/java/slf4j-nop.jar:/usr/share/java/curator-recipes.jar"
+
+// A Java client is a new JVM in each round. It warms up for a fifth of the time that ZooKeeper does.
+const clientWarmUpDivisor = 5
 
 // packageClients returns our clients, each followed by the usual ones of other services in the same
 // language.
@@ -67,22 +77,30 @@ func (o options) packageClients(t topology) []packageClient {
 		return []string{"/usr/bin/python3", "-B", filepath.Join(sources, "keys.py"), library}
 	}
 	node := func(library string) []string { return []string{"node", filepath.Join(sources, "keys.cjs"), library} }
+	java := func(library string) []string { // run.sh compiles the client
+		classes := filepath.Join(o.bin, "java") + ":" + curatorClasspath
+		warmUpTime := o.warmUpTime / clientWarmUpDivisor
+		return []string{"java", "-cp", classes, "Keys", library, fmt.Sprint(warmUpTime.Seconds())}
+	}
 
 	own := lockfsService(filepath.Join(o.bin, "lockfs"), t)
 	etcd := &etcdCluster{topology: t}
+	zk := zookeeper(t)
 	return []packageClient{
 		{"bare alias", own, []string{"/proc/self/exe", "alias-client"}},
 		{"Go: lockfs", own, []string{"/proc/self/exe", "package-client"}},
 		{"Python: lockfs", own, python("lockfs")},
 		{"Python: redis-py", redisDurable(t), python("redis-py")},
-		{"Python: kazoo", zookeeper(t), python("kazoo")},
+		{"Python: kazoo", zk, python("kazoo")},
 		{"Node.js: lockfs", own, node("lockfs")},
 		{"Node.js: redlock", redlock(t), node("redlock")},
 		{"Node.js: etcd3", etcd.mutexService(), node("etcd3")},
+		{"Java: lockfs", own, java("lockfs")},
+		{"Java: Curator", zk, java("curator")},
 	}
 }
 
-// measurePackages compares the three packages with the alias that they wrap and with the clients of
+// measurePackages compares our packages with the alias that they wrap and with the clients of
 // other services, and writes the results to packages.md.
 func (o options) measurePackages(ctx context.Context, t topology, workloads []packageWorkload) error {
 	var clients []packageClient

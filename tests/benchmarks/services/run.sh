@@ -16,6 +16,8 @@ out=$(cd "$out" && pwd)
 want=(fuse3)
 command -v redis-server >/dev/null || want+=(redis-server)
 [ -e /usr/share/java/zookeeper.jar ] || want+=(zookeeper)
+[ -e /usr/share/java/curator-recipes.jar ] || want+=(libcurator-recipes-java)
+command -v javac >/dev/null || want+=(default-jdk-headless)
 /usr/bin/python3 -c 'import kazoo, redis' 2>/dev/null || want+=(python3-kazoo python3-redis)
 if [ ${#want[@]} -gt 1 ]; then
 	[ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || { echo "needs: apt install ${want[*]}" >&2; exit 1; }
@@ -30,6 +32,9 @@ fi
 if command -v node >/dev/null && [ ! -d "$out/node_modules/redlock" ]; then
 	npm install --prefix "$out" --loglevel=error --ignore-scripts --no-audit --no-fund redlock@5.0.0-beta.2 ioredis@6.2.0 etcd3@1.1.2 || exit 1
 fi
+
+mapfile -t java_sources < <(find "$top/fs/java/src/main" -name '*.java' ! -name module-info.java)
+javac -cp /usr/share/java/curator-recipes.jar -d "$out/java" "${java_sources[@]}" "$here/clients/Keys.java" || exit 1
 
 # lockfs may need newer dependencies than this go.mod lists. Let Go update a copy, so that the
 # checkout stays clean.
