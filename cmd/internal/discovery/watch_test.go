@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unicode"
 
 	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // A watchStep is an update that arrives at a given second. The value "?" stands for an outage.
@@ -26,7 +26,7 @@ type watchStep struct {
 // the messages, during one minute.
 func playWatch(t *testing.T, steps ...watchStep) (calls []string, messages string) {
 	var stderr strings.Builder
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		start := time.Now()
 		w := watcher{path: "a", stderr: &stderr, format: formatLines}
 		w.deliver = func(_ context.Context, text []byte) error {
