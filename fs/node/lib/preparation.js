@@ -2,7 +2,7 @@
 "use strict";
 
 const fs = require("node:fs");
-const { dirname } = require("node:path");
+const { basename, dirname } = require("node:path");
 const { setTimeout } = require("node:timers");
 const { compileFunction } = require("node:vm");
 
@@ -217,8 +217,10 @@ function checkPlatform() {
 }
 
 function compilePrepare() {
-	const load = compileFunction(`${prepareSource} return prepare;`, ["fs", "dirname", "Buffer"]);
-	return /** @type {(path: string, setting: string) => Prepared} */ (load(fs, dirname, Buffer));
+	const imports = { fs, basename, dirname, Buffer };
+	const load = compileFunction(`${prepareSource} return prepare;`, Object.keys(imports));
+	const prepare = load(...Object.values(imports));
+	return /** @type {(path: string, setting: string) => Prepared} */ (prepare);
 }
 
 module.exports = { checkPlatform, Preparation };
