@@ -64,3 +64,7 @@ const mockLock: declared.Lock = {
 declare const olderLocks: Omit<declared.Locks, "watchAll" | "observeAll">;
 export const mockLocks = (): declared.Locks => olderLocks;
 for await (const members of mockLocks().observeAll()) members satisfies unknown;
+
+// The README shows how to get types all the same.
+const lists: AsyncIterable<Map<string, declared.Leader> | null> = mockLocks().observeAll();
+for await (const members of lists) members?.get("a")?.token satisfies bigint | undefined;
