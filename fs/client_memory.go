@@ -126,7 +126,10 @@ func (h *handle) releaseMemory() {
 }
 
 // replyVirtual completes the OPEN of a virtual file, whose contents the daemon generates.
+//
+// Such a file has no POSIX locks and no buffered writes, so it needs no FLUSH. Without one, a process
+// that only follows events can exit while the daemon is frozen.
 func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualfile.File, out *fuse.OpenOut) fuse.Status {
-	out.OpenFlags = fuse.FOPEN_DIRECT_IO
+	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH
 	return f.addFile(in, file, out)
 }

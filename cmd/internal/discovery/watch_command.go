@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -31,6 +32,15 @@ In the lines, a value's final newline is dropped. Backslashes and unprintable ch
 as in Go, such as \\, \n and \xff, and so are the spaces in a name, as \x20. With --json, each state
 is one line with an array of objects, which have the exact name and value. If either is not valid
 UTF-8, name-bytes or value-bytes holds it in base64. A member also has host, pid and token.`
+
+// The kernel delivers a process's signals to its main thread, even if that is waiting for a frozen
+// daemon and so cannot handle them. We reserve that thread for the main goroutine, which never accesses
+// the mount. Only an init function is sure to run on it.
+func init() {
+	if len(os.Args) > 1 && os.Args[1] == "watch" {
+		runtime.LockOSThread()
+	}
+}
 
 // WatchCommand returns `lockfs watch`.
 func WatchCommand() *cobra.Command {
