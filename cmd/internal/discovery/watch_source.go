@@ -46,12 +46,16 @@ func (s source) follow(ctx context.Context, send func(update)) {
 	needsDirectory := s.wantsMembers || strings.HasSuffix(s.path, "/")
 	isDirectory := needsDirectory
 	for {
-		err := s.forward(s.states(ctx, isDirectory), send)
+		err := s.forward(ctx, isDirectory, send)
 		switch {
 		case !isDirectory && errors.Is(err, syscall.EISDIR):
 			isDirectory = true
 		case isDirectory && !needsDirectory && errors.Is(err, syscall.ENOTDIR):
 			isDirectory = false
+		case errors.Is(err, errMayBeMountPoint):
+			if !pause(ctx, retryPause) {
+				return
+			}
 		default:
 			send(update{failure: s.explain(err)})
 			return
@@ -59,15 +63,25 @@ func (s source) follow(ctx context.Context, send func(update)) {
 	}
 }
 
+// errMayBeMountPoint means that a supposed file's directory is in no mount. If the path is itself a
+// mount point, that never changes, so waiting for it is not enough.
+var errMayBeMountPoint = errors.New("the path may be a mount point")
+
 // forward sends the states and the outages, and returns the error that ends them.
-func (s source) forward(states iter.Seq2[state, error], send func(update)) error {
-	for current, err := range states {
+func (s source) forward(ctx context.Context, isDirectory bool, send func(update)) error {
+	for current, err := range s.states(ctx, isDirectory) {
 		switch {
 		case err == nil:
 			current.isMissing = len(current.entries) == 0 && isMissing(s.target)
 			send(update{state: current})
 		case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(s.target), errOtherView):
 			return errOtherView
+		case errors.Is(err, client.ErrNotMounted) && !isDirectory:
+			if info, statErr := os.Stat(s.target); statErr == nil && info.IsDir() {
+				return syscall.EISDIR
+			}
+			send(update{outage: err})
+			return errMayBeMountPoint
 		case isOutage(err):
 			send(update{outage: err})
 		default:

@@ -97,3 +97,48 @@ func TestWatchRefusesADirectoryAboveTheLimit(t *testing.T) {
 	term.run("for i in $(seq 17); do head -c 256K /dev/zero >/locks/$i; done") // the text has four bytes for each
 	mustContain(t, term.exits(exitRefused, "lockfs watch /locks"), "16 MiB")
 }
+
+// TestWatchFollowsAMountPoint uses a bind mount, as a container's volume is.
+func TestWatchFollowsAMountPoint(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.run("mkdir /locks/d; echo 1 >/locks/d/a")
+	term.follow("early", "volume")
+	term.awaitOutput("early", "not in a lockfs mount")
+
+	term.run("mkdir volume; mount --bind /locks/d volume")
+	defer term.run("umount --lazy volume")
+	term.follow("late", "volume")
+	term.awaitState("early", "a 1\n")
+	term.awaitState("late", "a 1\n")
+}
+
+// TestWatchStopsWhileItsDaemonIsFrozen checks the two things that an exit needs. It cannot wait for
+// the exit itself, which is impossible if the daemon happens to freeze in the middle of a request.
+func TestWatchStopsWhileItsDaemonIsFrozen(t *testing.T) {
+	t.Parallel()
+	d, term := startOneHost(t)
+	term.install("apply", `#!/bin/sh
+		trap 'echo terminated; exit' TERM
+		cat
+		while :; do sleep 0.05; done`)
+	term.run("mkdir /locks/d; echo 1 >/locks/d/a")
+	names := []string{"w1", "w2", "w3", "w4"} // it is chance which thread calls the daemon
+	for _, name := range names {
+		term.start(name, "exec lockfs watch /locks/d -- apply")
+		term.awaitOutput(name, "a 1")
+	}
+	term.run("mkfifo frozen")
+	term.start("stream", "exec 9</locks/d/a@events; echo open; read -r _ <frozen; exec 9<&-; echo closed")
+	term.awaitOutput("stream", "open")
+
+	d.Pause(t)
+	defer d.Continue()
+	term.run("echo >frozen")
+	term.awaitOutput("stream", "closed")
+	for _, name := range names {
+		term.await("grep -q 'fuse\\|request_wait' /proc/${pid[" + name + "]}/task/*/wchan")
+		term.run("kill ${pid[" + name + "]}")
+		term.awaitOutput(name, "terminated")
+	}
+}
