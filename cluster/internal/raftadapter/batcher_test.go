@@ -198,7 +198,7 @@ func TestBatcherGivesUpOnAStuckBatch(t *testing.T) {
 		time.Sleep(testHoldLimit - 1)
 		r.propose("c")
 		r.expectAppends("a")
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		r.expectAppends("a", "bc")
 		r.resolve(raft.ErrLeadershipLost)
 		r.expectResults(raft.ErrLeadershipLost, raft.ErrLeadershipLost, raft.ErrLeadershipLost)
