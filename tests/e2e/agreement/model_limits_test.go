@@ -33,10 +33,12 @@ func (m *model) checkNewRequest(l *lock) {
 		// By rule 1, a conversion from NL can stay behind another host's request.
 		m.rejectIf(m.setup.hasSeveralHosts() && l.mode == queue.NL && conflicts(l, other, other.request))
 
-		// "In Node.js, a process's waiters with a ttl join a key's queue one at a time" (below rule 4).
+		// "In Node.js and Java, a process's waiters with a ttl join a key's queue one at a time" (below
+		// rule 4).
 		haveTTLs := l.block.step.TTL > 0 && other.block.step.TTL > 0
-		isNode := m.setup.languageOf(l.block.actor.number) == node && !m.setup.isStandIn()
-		m.rejectIf(haveTTLs && isNode && other.name == l.name)
+		language := m.setup.languageOf(l.block.actor.number)
+		isOneAtATime := (language == node || language == java) && !m.setup.isStandIn()
+		m.rejectIf(haveTTLs && isOneAtATime && other.name == l.name)
 
 		// By rule 2, a task's request for the directory can start to pass others once that task has a
 		// key. The model's queue knows only of the keys that the task had when it made the request.
