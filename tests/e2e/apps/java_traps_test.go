@@ -56,6 +56,15 @@ func TestJavaCrowdDoesNotStallTheHolder(t *testing.T) {
 	}
 }
 
+// A thread of the common pool runs other tasks while it waits for a CompletableFuture. The second
+// setting stands for a pool that has reached its limit of threads.
+func TestJavaTasksOfTheCommonPoolExcludeEachOther(t *testing.T) {
+	t.Parallel()
+	const setting = "-Djava.util.concurrent.ForkJoinPool.common."
+	runJavaCheck(t, setting+"parallelism=2 CommonPool", "held-lock")
+	runJavaCheck(t, setting+"parallelism=2 "+setting+"maximumSpares=0 CommonPool", "jdk-lock")
+}
+
 // The held alias fails while a child that is starting has a copy of the lock's descriptor.
 func TestJavaWritesWhileChildrenStart(t *testing.T) {
 	t.Parallel()

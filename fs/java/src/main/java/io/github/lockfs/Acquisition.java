@@ -3,7 +3,6 @@ package io.github.lockfs;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.ExecutionException;
 
 /** A request in progress, on a mount or in the stand-in. */
 abstract class Acquisition {
@@ -27,21 +26,19 @@ abstract class Acquisition {
 
   final Grant await() throws InterruptedException {
     try {
-      return result.get();
+      Waits.await(result);
     } catch (InterruptedException e) {
-      cleanUp(CLEANUP_AFTER_INTERRUPT);
+      Waits.awaitAtMost(CLEANUP_AFTER_INTERRUPT, withdraw());
       throw e;
-    } catch (ExecutionException e) {
-      cleanUp(CLEANUP_AFTER_FAILURE);
-      throw withCallersStack(e.getCause());
     }
+    return awaitUninterruptibly();
   }
 
   final Grant awaitUninterruptibly() {
     try {
-      return result.join();
+      return Waits.join(result);
     } catch (CompletionException e) {
-      cleanUp(CLEANUP_AFTER_FAILURE);
+      Waits.awaitAtMost(CLEANUP_AFTER_FAILURE, withdraw());
       throw withCallersStack(e.getCause());
     }
   }
@@ -67,10 +64,6 @@ abstract class Acquisition {
           }
         });
     return future;
-  }
-
-  private void cleanUp(Duration limit) {
-    Threads.within(limit, withdraw(), null).join();
   }
 
   private static LockException withCallersStack(Throwable failure) {

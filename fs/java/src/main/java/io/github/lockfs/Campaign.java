@@ -4,7 +4,6 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 
 /**
  * One call of {@link Locks#lead}.
@@ -73,24 +72,22 @@ final class Campaign<E extends Exception> {
     Thread thread = new Thread(() -> outcome.complete(runWork(lock)), "lockfs-leader");
     thread.start();
     try {
-      CompletableFuture.anyOf(outcome, lock.reasonToStop()).get();
+      Waits.await(CompletableFuture.anyOf(outcome, lock.reasonToStop()));
     } catch (InterruptedException e) {
       lock.depose("the campaign was interrupted");
       thread.interrupt();
-      Throwable failure = outcome.join();
+      Throwable failure = Waits.join(outcome);
       if (failure != null && !(failure instanceof InterruptedException)) {
         e.addSuppressed(failure);
       }
       throw e;
-    } catch (ExecutionException e) {
-      throw new AssertionError("neither future can fail", e);
     }
     // This is not left to the thread that reports the loss, because an interrupt also closes the
     // channel in which the work is waiting, and that can block.
     if (!outcome.isDone()) {
       thread.interrupt();
     }
-    return outcome.join();
+    return Waits.join(outcome);
   }
 
   private Throwable runWork(Grant lock) {

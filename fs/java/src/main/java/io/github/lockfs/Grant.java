@@ -134,7 +134,7 @@ abstract class Grant implements HeldLock {
         return false;
       }
       isClosed = true;
-      release().join();
+      Waits.join(release());
       return true;
     } finally {
       turn.unlock();
@@ -182,7 +182,7 @@ abstract class Grant implements HeldLock {
     if (loss.isDone() && !call.isDone()) {
       throw lostException();
     }
-    Throwable failure = currentCall.handle((nothing, e) -> e).join();
+    Throwable failure = Waits.join(currentCall.handle((nothing, e) -> e));
     if (failure == null) {
       return;
     }
