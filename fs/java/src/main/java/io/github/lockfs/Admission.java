@@ -1,9 +1,12 @@
 package io.github.lockfs;
 
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.Iterator;
 import java.util.LinkedHashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 
@@ -12,6 +15,9 @@ import java.util.Set;
  *
  * <p>Each waiter in the daemon has an open file, and each commit of the key's value makes the
  * daemon update all of those in the kernel. Thousands of them would stall the holder.
+ *
+ * <p>A TTL protects other processes if this one hangs. They would have to wait out the TTL of each
+ * of its waiters in turn, so requests with a TTL are admitted one at a time.
  */
 final class Admission {
   private static final int MAX_ADMITTED = 16;
@@ -19,51 +25,74 @@ final class Admission {
   /** Has the keys that have requests. Its monitor also guards their fields. */
   private static final Map<Path, Admission> BY_KEY = new HashMap<>();
 
-  private final Set<Runnable> admitted = new HashSet<>();
-  private final Set<Runnable> backlog = new LinkedHashSet<>();
+  private final Set<Ticket> admitted = new HashSet<>();
+  private final Set<Ticket> backlog = new LinkedHashSet<>();
 
   private Admission() {}
 
-  /** Starts a request, now or in its turn. The same object must be passed to {@link #leave}. */
-  static void enter(Path key, Runnable start) {
+  /** Starts a request, now or in its turn. */
+  static void enter(Path key, Ticket ticket) {
+    List<Ticket> next;
     synchronized (BY_KEY) {
       Admission admission = BY_KEY.computeIfAbsent(key, absent -> new Admission());
-      if (admission.admitted.size() == MAX_ADMITTED) {
-        admission.backlog.add(start);
-        return;
-      }
-      admission.admitted.add(start);
+      admission.backlog.add(ticket);
+      next = admission.admit();
     }
-    start.run();
+    next.forEach(Ticket::start);
   }
 
-  /** Notes that a request has stopped waiting, and starts the next one. */
-  static void leave(Path key, Runnable start) {
-    Runnable next;
+  /** Notes that a request has stopped waiting, and starts those that it has kept out. */
+  static void leave(Path key, Ticket ticket) {
+    List<Ticket> next;
     synchronized (BY_KEY) {
       Admission admission = BY_KEY.get(key);
-      next = admission.remove(start);
+      admission.admitted.remove(ticket);
+      admission.backlog.remove(ticket);
+      next = admission.admit();
       if (admission.admitted.isEmpty()) {
         BY_KEY.remove(key);
       }
     }
-    if (next != null) {
-      next.run();
-    }
+    next.forEach(Ticket::start);
   }
 
-  /** Returns the request that takes the place of this one, or null. */
-  private Runnable remove(Runnable start) {
-    if (!admitted.remove(start)) {
-      backlog.remove(start);
-      return null;
+  /** Admits the oldest requests for as long as there is room, and returns them. */
+  private List<Ticket> admit() {
+    List<Ticket> next = new ArrayList<>();
+    Iterator<Ticket> waiting = backlog.iterator();
+    while (waiting.hasNext()) {
+      Ticket ticket = waiting.next();
+      if (!hasRoomFor(ticket)) {
+        break;
+      }
+      waiting.remove();
+      admitted.add(ticket);
+      next.add(ticket);
     }
-    if (backlog.isEmpty()) {
-      return null;
-    }
-    Runnable next = backlog.iterator().next();
-    backlog.remove(next);
-    admitted.add(next);
     return next;
+  }
+
+  private boolean hasRoomFor(Ticket ticket) {
+    boolean isSecondWithTtl = ticket.hasTtl() && admitted.stream().anyMatch(Ticket::hasTtl);
+    return admitted.size() < MAX_ADMITTED && !isSecondWithTtl;
+  }
+
+  /** One request. The action that starts it must not block. */
+  static final class Ticket {
+    private final boolean hasTtl;
+    private final Runnable action;
+
+    Ticket(Options options, Runnable action) {
+      this.hasTtl = options.ttl().isPresent();
+      this.action = action;
+    }
+
+    private boolean hasTtl() {
+      return hasTtl;
+    }
+
+    private void start() {
+      action.run();
+    }
   }
 }

@@ -25,7 +25,7 @@ final class MountedAcquisition extends Acquisition {
   private final boolean isTryLock;
   private final long startedAt = System.nanoTime();
   private final AtomicInteger surprises = new AtomicInteger();
-  private final Runnable firstAttempt = this::attempt;
+  private final Admission.Ticket ticket;
 
   // The monitor guards these.
   private boolean isSettled;
@@ -37,6 +37,7 @@ final class MountedAcquisition extends Acquisition {
     this.path = directory.path().resolve(request.name());
     this.request = request;
     this.isTryLock = request.options().isTryLock();
+    this.ticket = new Admission.Ticket(request.options(), this::attempt);
   }
 
   static Acquisition start(Directory directory, Request request) {
@@ -44,7 +45,7 @@ final class MountedAcquisition extends Acquisition {
     if (acquisition.isTryLock) {
       acquisition.attempt();
     } else {
-      Admission.enter(acquisition.path, acquisition.firstAttempt);
+      Admission.enter(acquisition.path, acquisition.ticket);
     }
     if (request.options().timeout().isPresent()) {
       acquisition.startTimer();
@@ -85,7 +86,7 @@ final class MountedAcquisition extends Acquisition {
       }
     }
     if (!isTryLock) {
-      Admission.leave(path, firstAttempt);
+      Admission.leave(path, ticket);
     }
     return true;
   }
