@@ -65,6 +65,23 @@ func TestJavaTasksOfTheCommonPoolExcludeEachOther(t *testing.T) {
 	runJavaCheck(t, setting+"parallelism=2 "+setting+"maximumSpares=0 CommonPool", "jdk-lock")
 }
 
+// The JVM turns SIGTERM into an orderly exit, which looks to the daemon like a finished holder.
+func TestJavaMarksTheValuesOfBlocksThatAnExitStops(t *testing.T) {
+	t.Parallel()
+	command := java(t, "--add-opens java.base/java.lang=ALL-UNNAMED Exit")
+	shell := harness.Start(t, "lock").Shell(t)
+	shell.MustExit(143, command+" $M/orders")
+	for key, want := range map[string]string{
+		"stopped": "valid=0", "stopped-after-renewal": "valid=0", "late-stopped": "valid=0",
+		"finished": "valid=1", "late-finished": "valid=1", "shared": "valid=1",
+	} {
+		shell.MustRun("flock $M/orders/" + key + " true") // This waits for the release.
+		if status := shell.MustRun("cat $M/orders/" + key + "@nl,status"); !strings.Contains(status, want) {
+			t.Errorf("the status of %s is %q, want %s", key, status, want)
+		}
+	}
+}
+
 // The held alias fails while a child that is starting has a copy of the lock's descriptor.
 func TestJavaWritesWhileChildrenStart(t *testing.T) {
 	t.Parallel()

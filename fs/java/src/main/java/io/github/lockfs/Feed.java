@@ -61,6 +61,8 @@ final class Feed {
 
   private final Object device;
   private final Map<Long, LockFile> members = new ConcurrentHashMap<>();
+  private final ExitHook exitHook =
+      new ExitHook(() -> members.values().forEach(LockFile::prepareForExit));
   private final Deadline leaseEnd = new Deadline(this::noteSilence);
 
   /** No successor waits for a leader whose lease has expired, so leaders are told earlier. */
@@ -95,6 +97,7 @@ final class Feed {
     boolean isReading = false;
     try {
       feed.learnBusyText(directory);
+      feed.exitHook.add();
       current = CURRENT.putIfAbsent(device, feed);
       if (current != null) {
         return current;
@@ -133,6 +136,10 @@ final class Feed {
   /** Makes later requests open a new feed. This one keeps serving its members. */
   void retire() {
     CURRENT.remove(device, this);
+  }
+
+  boolean isJvmExiting() {
+    return exitHook.isExiting();
   }
 
   /** If this is false, the host may have a lease that was not reported yet. */
@@ -226,7 +233,7 @@ final class Feed {
   private void passOn(LockFile member, Line line) {
     switch (line.kind()) {
       case "granted" -> deliveries.add(() -> deliverGrant(member, line));
-      case "converted" -> deliveries.add(() -> member.receiveRenewal(line));
+      case "converted" -> deliveries.add(() -> member.receiveConversion(line));
       case "blocking" -> deliveries.add(member::noteWanted);
       case "failed" -> member.receiveFailure(Errno.exception(line.number("errno")));
       case "lost" -> member.receiveLoss(line.text("reason"));
@@ -285,6 +292,7 @@ final class Feed {
       hasEnded = true;
     }
     retire();
+    exitHook.remove();
     leaseEnd.stop();
     leadersEnd.stop();
     opens.allowCoreThreadTimeOut(true);

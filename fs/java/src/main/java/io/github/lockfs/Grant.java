@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
 
 /** The rules of a {@link HeldLock}, which are the same on a mount and in the stand-in. */
 abstract class Grant implements HeldLock {
@@ -136,6 +137,18 @@ abstract class Grant implements HeldLock {
       isClosed = true;
       Waits.join(release());
       return true;
+    } finally {
+      turn.unlock();
+    }
+  }
+
+  /** Makes a call of the package's own between those of the holder, unless the lock has ended. */
+  final void callIfHeld(Supplier<CompletableFuture<Void>> call) {
+    turn.lock();
+    try {
+      if (!isClosed && !loss.isDone()) {
+        awaitCall(call.get());
+      }
     } finally {
       turn.unlock();
     }

@@ -29,8 +29,9 @@ public interface HeldLock extends AutoCloseable {
 
   /**
    * Tells whether the value is valid. It is not if an earlier exclusive holder was killed or
-   * revoked, or its host stopped, so that its work may be half done. Setting a value clears that
-   * mark, which outlasts the key's waiters only with {@link Locks#keepingValues}.
+   * revoked, its host stopped, or its JVM exited before it closed the lock, so that its work may be
+   * half done. Setting a value clears that mark, which outlasts the key's waiters only with {@link
+   * Locks#keepingValues}.
    *
    * @return false if the value is marked invalid
    */

@@ -12,6 +12,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Supplier;
@@ -40,7 +41,10 @@ final class LockFile extends Grant {
   private volatile long tag;
   private volatile FileChannel channel;
   private volatile boolean hasFailedCommit;
-  private volatile Renewal renewal = new Renewal(0, new CompletableFuture<>());
+  private volatile Conversion conversion = new Conversion(0, new CompletableFuture<>());
+
+  /** Whether the daemon marks the value invalid if the file is closed without a release. */
+  private volatile boolean marksAtClose;
 
   /**
    * Completes when the latest call on the channel has returned. Calls take turns, because closing a
@@ -89,11 +93,7 @@ final class LockFile extends Grant {
 
   @Override
   CompletableFuture<Void> restartTtl(Duration ttl) {
-    Renewal next = new Renewal(renewal.id() % Integer.MAX_VALUE + 1, new CompletableFuture<>());
-    renewal = next;
-    Path alias = alias(mode() + ",convert=" + next.id() + ",ttl=" + spell(ttl));
-    return inTurn(() -> checkIfFailed(Threads.call(feed.renewals, () -> touch(alias))))
-        .thenCompose(nothing -> next.outcome());
+    return convert(",ttl=" + spell(ttl) + (marksAtClose ? ",ivclose" : ""));
   }
 
   @Override
@@ -111,6 +111,22 @@ final class LockFile extends Grant {
     return ended;
   }
 
+  /**
+   * Has the value marked invalid if the JVM exits before the holder releases the lock. The holder
+   * can still do so, because another shutdown hook may be waiting for it. This method blocks.
+   */
+  void prepareForExit() {
+    if (phase.get() != Phase.HELD) {
+      return; // A later grant sees that the JVM is exiting.
+    }
+    try {
+      Waits.join(granted);
+      callIfHeld(this::markAtClose);
+    } catch (CompletionException | LockException e) {
+      // The lock was lost meanwhile.
+    }
+  }
+
   /** Returns false unless the request was waiting until now. */
   boolean leaveQueue() {
     return phase.compareAndSet(Phase.QUEUED, Phase.HELD);
@@ -122,6 +138,9 @@ final class LockFile extends Grant {
         line.number("size") == 0
             ? opened.thenApply(nothing -> new byte[0])
             : inTurn(() -> Threads.call(feed.values, this::read));
+    if (feed.isJvmExiting()) {
+      value = value.thenCompose(bytes -> markAtClose().thenApply(nothing -> bytes));
+    }
     value.whenComplete(
         (bytes, failure) -> {
           if (failure != null) {
@@ -137,8 +156,8 @@ final class LockFile extends Grant {
     granted.completeExceptionally(failure);
   }
 
-  void receiveRenewal(Line line) {
-    Renewal latest = renewal;
+  void receiveConversion(Line line) {
+    Conversion latest = conversion;
     if (line.number("id") != latest.id()) {
       return;
     }
@@ -183,6 +202,29 @@ final class LockFile extends Grant {
     if (phase.get() != Phase.CLOSING) {
       noteLoss(cause);
     }
+  }
+
+  private CompletableFuture<Void> markAtClose() {
+    if (request.options().isShared() || marksAtClose) {
+      return CompletableFuture.completedFuture(null);
+    }
+    marksAtClose = true;
+    // The outcome is never reported if the request is withdrawn meanwhile.
+    return convert(",ivclose").acceptEither(ended, nothing -> {});
+  }
+
+  /** Converts the lock to the mode that it has, which changes only its options. */
+  private CompletableFuture<Void> convert(String options) {
+    Path alias = nextConversion(options);
+    CompletableFuture<Void> outcome = conversion.outcome();
+    return inTurn(() -> checkIfFailed(Threads.call(feed.renewals, () -> touch(alias))))
+        .thenCompose(nothing -> outcome);
+  }
+
+  private Path nextConversion(String options) {
+    int id = conversion.id() % Integer.MAX_VALUE + 1;
+    conversion = new Conversion(id, new CompletableFuture<>());
+    return alias(mode() + ",convert=" + id + options);
   }
 
   private synchronized <T> CompletableFuture<T> inTurn(Supplier<CompletableFuture<T>> call) {
@@ -309,6 +351,9 @@ final class LockFile extends Grant {
 
   /** Returns whether the lock was intact until then. */
   private boolean closeChannel() {
+    if (marksAtClose) {
+      cancelMark();
+    }
     // With the option "checkclose", close(2) fails after a loss, but also repeats the error of a
     // failed commit.
     boolean wasIntact = hasFailedCommit && isHeld();
@@ -318,6 +363,14 @@ final class LockFile extends Grant {
       return wasOpen;
     } catch (IOException e) {
       return wasIntact;
+    }
+  }
+
+  private void cancelMark() {
+    try {
+      touch(nextConversion(""));
+    } catch (IOException e) {
+      // The value is then marked, which errs on the safe side. The close reports any loss.
     }
   }
 
@@ -367,5 +420,5 @@ final class LockFile extends Grant {
     CLOSING
   }
 
-  private record Renewal(int id, CompletableFuture<Void> outcome) {}
+  private record Conversion(int id, CompletableFuture<Void> outcome) {}
 }
