@@ -71,6 +71,9 @@ record Directory(Path path, boolean keepsValues) {
         // Somebody else was first.
       }
     }
+    if (!stat(directory).isDirectory()) {
+      throw Errno.ENOTDIR.exception(); // Java 25 would report the next call's as a missing file.
+    }
     stat(directory.resolve(".lock@nl,nodlckwt")); // Only lockfs has this name.
     stat(directory.resolve(".lock@pw,held,feed=1,tag=1,replace")); // EINVAL before version 0.11
   }
@@ -96,7 +99,7 @@ record Directory(Path path, boolean keepsValues) {
     }
   }
 
-  private static void stat(Path file) throws IOException {
-    Files.readAttributes(file, BasicFileAttributes.class);
+  private static BasicFileAttributes stat(Path file) throws IOException {
+    return Files.readAttributes(file, BasicFileAttributes.class);
   }
 }

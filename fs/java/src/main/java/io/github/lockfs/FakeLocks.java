@@ -14,7 +14,7 @@ import java.util.concurrent.Future;
  * A stand-in for {@link Locks} in unit tests. It needs no mount, and runs on any operating system.
  *
  * <p>Each instance is one directory, and excludes only the callers that share it. Timeouts, TTLs,
- * shared locks, values and leaders work as on a mount, in real time.
+ * shared locks, values and leaders work as on a mount, in real time. Values have no size limit.
  *
  * <pre>{@code
  * FakeLocks orders = new FakeLocks();

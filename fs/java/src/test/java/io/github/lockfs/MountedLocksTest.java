@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
@@ -22,6 +24,15 @@ class MountedLocksTest {
       }
     }
     assertArrayEquals(new String[0], mountPoint.toFile().list());
+  }
+
+  @Test
+  void fileInTheWayIsNoOutage(@TempDir Path parent) throws IOException {
+    Path file = Files.createFile(parent.resolve("file"));
+    for (Path directory : List.of(file, file.resolve("orders"))) {
+      Exception failure = assertThrows(LockException.class, () -> Locks.in(directory).tryLock("a"));
+      assertTrue(failure.getMessage().contains("the path cannot be used"), failure.toString());
+    }
   }
 
   @Test
