@@ -129,7 +129,8 @@ public final class Traps {
         String value = new String(lock.value(), UTF_8);
         Support.check(lock.isValid() && value.equals(last), value + " is valid, and is " + last);
         for (int write = 0; write < 5; write++) {
-          last = round + "." + write;
+          // An empty value needs a second descriptor. Every other round ends with one.
+          last = (round + write) % 2 == 0 ? "" : round + "." + write;
           lock.setValue(last.getBytes(UTF_8));
         }
       }
