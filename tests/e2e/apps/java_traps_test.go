@@ -56,6 +56,12 @@ func TestJavaCrowdDoesNotStallTheHolder(t *testing.T) {
 	}
 }
 
+// If the JVM hangs, other processes wait out the TTL of each waiter that the daemon has.
+func TestJavaQueuesWaitersWithATTLOneAtATime(t *testing.T) {
+	t.Parallel()
+	runJavaCheck(t, "Waiters", "ttls")
+}
+
 // A thread of the common pool runs other tasks while it waits for a CompletableFuture. The second
 // setting stands for a pool that has reached its limit of threads.
 func TestJavaTasksOfTheCommonPoolExcludeEachOther(t *testing.T) {

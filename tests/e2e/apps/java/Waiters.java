@@ -3,6 +3,7 @@ import io.github.lockfs.Locks;
 import io.github.lockfs.Options;
 import java.io.InputStream;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -41,6 +42,7 @@ public final class Waiters {
       case "interrupted" -> waiters.interruptEachKindOfWait();
       case "races" -> waiters.abandonAroundTheGrant();
       case "virtual-threads" -> waiters.crowdWithVirtualThreads();
+      case "ttls" -> waiters.queueWithTtls();
       case "futures" -> waiters.crowdWithFutures();
       default -> throw new IllegalArgumentException("unknown test " + args[0]);
     }
@@ -90,6 +92,23 @@ public final class Waiters {
       if (!future.cancel(false)) {
         future.get().close();
       }
+    }
+  }
+
+  private void queueWithTtls() throws Exception {
+    Options withTtl = Options.DEFAULT.withTtl(Duration.ofHours(1));
+    final InputStream holder = observer.hold(KEY);
+    List<Future<HeldLock>> requests = new ArrayList<>();
+    for (int i = 0; i < 5; i++) {
+      requests.add(locks.lockAsync(KEY, withTtl));
+    }
+    locks.lock("another key", Options.DEFAULT).close(); // The daemon gets requests in order.
+    Support.await("the daemon has a waiter", () -> observer.waiters(KEY) > 0);
+    Support.check(observer.waiters(KEY) == 1, "the daemon has only one waiter");
+
+    holder.close();
+    for (Future<HeldLock> request : requests) {
+      checkAndRelease(request.get());
     }
   }
 
