@@ -373,6 +373,10 @@ func (s subject) isChangedBy(eventKind string) bool {
 	switch eventKind {
 	case "blocking", "deadlock", "jeopardy":
 		return false
+	case "created":
+		// A new file has no value yet, and the rest after a read would delay the value that follows. A
+		// new hard link is left to the next poll.
+		return !s.isDirectory()
 	case "granted": // a member appears only with its value
 		return s == leaderSubject
 	case "converted", "released", "lost":
