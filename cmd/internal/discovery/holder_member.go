@@ -137,8 +137,11 @@ func (m *member) findObstacle(ctx context.Context, locks *client.Locks) error {
 		return err
 	}
 	status, err := locks.Status(ctx, m.key)
-	if err != nil || status.Waiters == 0 || len(status.Holders) == 0 {
+	if err != nil || status.Waiters == 0 {
 		return nil // the request is under way, or will report its own error
+	}
+	if len(status.Holders) == 0 {
+		return errors.New("its request is waiting, probably behind one for the whole directory, such as that of lockfs commit; see lockfs why")
 	}
 	holder := status.Holders[0]
 	return fmt.Errorf("the name is taken by %s:%d (%s); waiting for it", holder.Host, holder.PID, holder.Command)

@@ -230,3 +230,17 @@ func TestMemberRegistersAgainAfterLosingItsLock(t *testing.T) {
 	term.awaitMembers("")
 	term.run("touch finish; ! grep got a.out")
 }
+
+func TestRegisterSaysThatItWaitsBehindACommit(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.start("a", "exec lockfs register /locks/web/a 1")
+	term.awaitMembers("a=1")
+	term.start("commit", "exec lockfs commit /locks/web static=3")
+	term.await("grep -q '^file .*waiters=1' /locks/web/.lock@nl,status")
+
+	term.start("b", "exec lockfs register /locks/web/b 2")
+	term.awaitOutput("b", "not listed: its request is waiting")
+	term.run("kill ${pid[commit]}")
+	term.awaitMembers("a=1\nb=2")
+}
