@@ -247,7 +247,8 @@ func TestNginxFailsNoRequest(t *testing.T) {
 	})
 	s.mustServeDuring("members with bad addresses, and then an empty list", func() {
 		term := s.hosts[0]
-		term.run(`printf 'x 10.0.0.256:80\ny 10.0.0.1:65536\nz 10.0.0.1:80 down\n' | write-upstreams; write-upstreams </dev/null`)
+		out := term.run(`printf 'x 10.0.0.256:80\ny 10.0.0.1:65536\nz 10.0.0.1:80 down\n' | write-upstreams 2>&1; write-upstreams </dev/null`)
+		mustContain(t, out, "skipping x 10.0.0.256:80: ", "skipping y ", "skipping z ")
 		s.awaitServers(0, 1, 2)
 	})
 }
