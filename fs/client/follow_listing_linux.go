@@ -115,12 +115,12 @@ func (r *listingReader) readText() ([]byte, error) {
 	return text.Bytes(), err
 }
 
-// checkForDrain counts the start of the daemon's shutdown as an outage, because the members on this
+// checkForDrain counts the start of the daemon's shutdown as a risk, because the members on this
 // host step down then, while the directory can still be read.
 func (r *listingReader) checkForDrain() error {
 	isDraining, err := askIfDraining(r.dir)
 	if isDraining && !r.isDraining {
-		r.roster.noteOutage()
+		r.roster.noteRisk()
 	}
 	r.isDraining = isDraining
 	return err
@@ -176,7 +176,7 @@ func (e directoryEvents) take() (isChanged bool, _ error) {
 			// An outage need not make a read fail. Members step down before their lease has expired,
 			// and this process may have been paused throughout.
 			if kind == "jeopardy" || kind == "safe" {
-				e.roster.noteOutage()
+				e.roster.noteRisk()
 				isChanged = true
 			} else if e.subject.isChangedBy(kind) {
 				isChanged = true

@@ -14,7 +14,7 @@ var rosterScenarios []byte
 // The Python and Node.js packages play the same scenarios.
 func TestRosterKeepsMissingMembersAfterAnOutage(t *testing.T) {
 	var scenarios map[string][]struct {
-		Outage          bool
+		Outage, Risk    bool
 		At              time.Duration // in seconds
 		Present, Listed map[string]uint64
 	}
@@ -27,6 +27,9 @@ func TestRosterKeepsMissingMembersAfterAnOutage(t *testing.T) {
 		for _, step := range steps {
 			if step.Outage {
 				r.noteOutage()
+			}
+			if step.Risk {
+				r.noteRisk()
 			}
 			present := newListing()
 			for key, token := range step.Present {

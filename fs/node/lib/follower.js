@@ -159,7 +159,7 @@ class Follower {
 			await changes.catchUp();
 			// An outage need not make a read fail. Members step down before their lease has expired, and
 			// this process may have been paused throughout.
-			if (changes.takeJeopardy?.()) this.#reader.noteOutage?.();
+			if (changes.takeJeopardy?.()) this.#reader.noteRisk?.();
 			return await this.#reader.read(this.#source, this.#path, stop);
 		} finally {
 			this.#isReading = false;

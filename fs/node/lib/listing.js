@@ -135,13 +135,17 @@ class MembersReader extends ListingReader {
 		stop.throwIfCanceled(); // The roster must not take a read from before an outage for its end.
 		const { sessionTTL, isDraining } = source.lastLease ?? this.#lease;
 		// The members on this host step down when its daemon starts to shut down.
-		if (isDraining && !this.#lease.isDraining) this.noteOutage();
+		if (isDraining && !this.#lease.isDraining) this.noteRisk();
 		this.#lease = { sessionTTL, isDraining };
 		return present && this.#roster.update(present, { now: now(), sessionTTL });
 	}
 
 	noteOutage() {
 		this.#roster.noteOutage();
+	}
+
+	noteRisk() {
+		this.#roster.noteRisk();
 	}
 }
 

@@ -79,8 +79,12 @@ class MembersReader(ListingReader[Leader]):
     def __call__(self, directory: Directory, path: str) -> Members | None:
         present = self._read_present(directory, path)
         if lease := directory.query_lease():
-            if _shows_outage(self._lease or lease, lease):
+            before = self._lease or lease
+            # The application's loop may have been busy until the host had a new session.
+            if lease.session != before.session:
                 self.note_outage()
+            elif _shows_risk(before, lease):
+                self._roster.note_risk()
             self._lease = lease
         session_ttl = self._lease.session_ttl if self._lease else _DEFAULT_SESSION_TTL
         return self._roster.update(present, _monotonic(), session_ttl)
@@ -99,15 +103,11 @@ class MembersReader(ListingReader[Leader]):
         )
 
 
-def _shows_outage(before: Lease, lease: Lease) -> bool:
-    """An outage need not make a read fail.
-
-    Members step down before their lease has expired, and when their daemon starts to shut down. And
-    the application's loop may have been busy until the host had a new session.
-    """
+def _shows_risk(before: Lease, lease: Lease) -> bool:
+    """Members step down before their lease expires, and when their daemon starts to shut down."""
     is_in_jeopardy = lease.left < lease.session_ttl / 2
     has_begun_to_drain = lease.is_draining and not before.is_draining
-    return is_in_jeopardy or has_begun_to_drain or lease.session != before.session
+    return is_in_jeopardy or has_begun_to_drain
 
 
 def _value_lines(text: bytes) -> Iterator[_Fields]:

@@ -75,8 +75,9 @@ test("the roster plays the scenarios of all languages", () => {
 	const file = new URL("../../../../fs/client/testdata/rosters.json", import.meta.url);
 	for (const [name, steps] of Object.entries(JSON.parse(readFileSync(file, "utf8")))) {
 		const roster = new Roster();
-		for (const { at, outage, present, listed } of steps) {
+		for (const { at, outage, risk, present, listed } of steps) {
 			if (outage) roster.noteOutage();
+			if (risk) roster.noteRisk();
 			const members = new Map(Object.entries(present).map(([key, token]) => [key, { token }]));
 			const result = roster.update(members, { now: at * 1000, sessionTTL: 10_000 });
 			const tokens = result && Array.from(result, ([key, { token }]) => [key, token]);

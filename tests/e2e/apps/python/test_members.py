@@ -108,6 +108,8 @@ class Rosters(unittest.TestCase):
             for step in steps:
                 if step.get("outage"):
                     roster.note_outage()
+                if step.get("risk"):
+                    roster.note_risk()
                 tokens = step["present"].items()
                 present = {key: lockfs.Leader(b"address", "a", 1, token) for key, token in tokens}
                 members = roster.update(present, step["at"], session_ttl=10)
