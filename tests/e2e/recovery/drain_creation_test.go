@@ -27,4 +27,5 @@ func TestRequestThatADrainRefusesCreatesNoFile(t *testing.T) {
 	if event := shell.MustRun("touch $P/web/unlocked; head -n 1 <&8"); !strings.HasSuffix(strings.TrimSpace(event), "path=/web/unlocked") {
 		t.Errorf("the first event is %q", event)
 	}
+	shell.MustRun("touch $M/web/touched; test -e $M/web/touched") // it needs no lock either
 }
