@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from ._ioctl import Lease
+from ._ioctl import Session
 from ._options import Options
 from ._status import Report
 from ._threads import Job
@@ -122,8 +122,8 @@ class Directory(LockSource, Protocol):
     def read_listing(self, path: str) -> bytes:
         """Return the text of .lock@nl,values, which is empty if the directory is missing."""
 
-    def query_lease(self) -> Lease | None:
-        """Return the host's lease, or None for a stand-in or a missing directory."""
+    def query_session(self) -> Session | None:
+        """Return the host's session, or None for a stand-in or a missing directory."""
 
     def without_set_up(self) -> Directory:
         """Like for_watch, but even the first use leaves the directory as it is. It never blocks."""

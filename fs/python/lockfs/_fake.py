@@ -64,7 +64,7 @@ class FakeDirectory:
             names = sorted(self.values.keys() - {DIRECTORY_LOCK})
             return b"".join(self._describe_value(name) for name in names if self.values[name])
 
-    def query_lease(self) -> None:
+    def query_session(self) -> None:
         return None
 
     def without_set_up(self) -> FakeDirectory:

@@ -71,12 +71,14 @@ def now() -> float:
 
 
 class Lease(NamedTuple):
-    """One reading of the host's lease. Times are in seconds."""
+    """One reading of the host's lease. Times are in seconds.
+
+    A pickled Locks contains one, and other releases must be able to load it. So add no fields.
+    """
 
     asked_at: float
     left: float
     session_ttl: float
-    session: int
     is_lock_lost: bool
     is_draining: bool
 
@@ -94,6 +96,13 @@ class Lease(NamedTuple):
     def deadline(self) -> float:
         """When to tell a holder, so that it has a fifth of the session TTL to stop."""
         return self.asked_at + self.left - self.session_ttl / 5
+
+
+class Session(NamedTuple):
+    """The host's session, and one reading of its lease."""
+
+    id: int
+    lease: Lease
 
 
 class Info(NamedTuple):
@@ -179,25 +188,29 @@ def release(fd: int) -> None:
 
 
 def read_lease(fd: int, grace_ns: int = 0, flags: int = 0) -> Lease:
+    return _read_session(fd, grace_ns, flags).lease
+
+
+def _read_session(fd: int, grace_ns: int, flags: int) -> Session:
     asked_at = now()
     reply = _call(fd, _LEASE, _LEASE_STRUCT.pack(grace_ns, 0, 0, 0, 0, flags))
     _, left_ns, session_ttl_ns, session, state, reply_flags = _LEASE_STRUCT.unpack(reply)
-    return Lease(
+    lease = Lease(
         asked_at=asked_at,
         left=left_ns / 1e9,
         session_ttl=session_ttl_ns / 1e9,
-        session=session,
         is_lock_lost=state == STATE_LOST,
         is_draining=bool(reply_flags & _DRAINING),
     )
+    return Session(id=session, lease=lease)
 
 
 def is_draining(fd: int) -> bool:
-    return read_lease_and_drain(fd).is_draining
+    return read_lease(fd, flags=_ASK_DRAIN).is_draining
 
 
-def read_lease_and_drain(fd: int) -> Lease:
-    return read_lease(fd, flags=_ASK_DRAIN)
+def read_session(fd: int) -> Session:
+    return _read_session(fd, grace_ns=0, flags=_ASK_DRAIN)
 
 
 def read_lease_as_leader(fd: int, has_ttl: bool) -> Lease:

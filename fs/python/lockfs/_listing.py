@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 
 from ._backend import Directory
 from ._errors import LockError, UnsupportedError
-from ._ioctl import Lease
+from ._ioctl import Lease, Session
 from ._keys import key_of_name
 from ._leader import Leader
 from ._refusals import permission_error
@@ -74,19 +74,19 @@ class MembersReader(ListingReader[Leader]):
     def __init__(self) -> None:
         super().__init__()
         self._roster = Roster()
-        self._lease: Lease | None = None
+        self._session: Session | None = None
 
     def __call__(self, directory: Directory, path: str) -> Members | None:
         present = self._read_present(directory, path)
-        if lease := directory.query_lease():
-            before = self._lease or lease
+        if session := directory.query_session():
+            before = self._session or session
             # The application's loop may have been busy until the host had a new session.
-            if lease.session != before.session:
+            if session.id != before.id:
                 self.note_outage()
-            elif _shows_risk(before, lease):
+            elif _shows_risk(before.lease, session.lease):
                 self._roster.note_risk()
-            self._lease = lease
-        session_ttl = self._lease.session_ttl if self._lease else _DEFAULT_SESSION_TTL
+            self._session = session
+        session_ttl = self._session.lease.session_ttl if self._session else _DEFAULT_SESSION_TTL
         return self._roster.update(present, _monotonic(), session_ttl)
 
     def note_outage(self) -> None:
