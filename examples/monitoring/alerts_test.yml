@@ -35,7 +35,7 @@ tests:
         values: 2x1500
       - series: lockfs_disk_left_bytes{job="lockfs", instance="10.0.0.1:7422"}
         values: 1073741824x1500
-      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.1:7422", host="host2"}
+      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.1:7422", host="a"}
         values: 0x4 1 1 0x1500
       - series: lockfs_disk_error{job="lockfs", instance="10.0.0.1:7422"}
         values: 0x1500
@@ -222,9 +222,9 @@ tests:
   - name: LockfsSlowDisk
     interval: 1m
     input_series:
-      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.1:7422", host="host2"}
+      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.1:7422", host="a"}
         values: 0 1x10
-      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.2:7422", host="host2"}
+      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.2:7422", host="a"}
         values: 0 1x10
     alert_rule_test:
       - eval_time: 4m
@@ -232,10 +232,10 @@ tests:
         exp_alerts:
           - exp_labels:
               severity: warning
-              host: host2
+              host: a
               job: lockfs
             exp_annotations:
-                summary: 'The disk of host2 is slow'
+                summary: 'The disk of a is slow'
                 description: >-
                   Syncs of its log keep taking 0.5 s or more. That delays locks, and slower ones make
                   hosts lose them. Move the data directory to a faster disk, or away from other
