@@ -7,7 +7,7 @@ import (
 )
 
 // Version is the lockfs version that this binary reports.
-const Version = "0.12.0-dev"
+const Version = "0.12.0"
 
 // Command returns `lockfs mount`.
 func Command() *cobra.Command {

@@ -2,6 +2,6 @@ apiVersion: v2
 name: lockfs
 description: A distributed lock manager that pods use as a file system
 type: application
-version: 0.12.0-dev
-appVersion: 0.12.0-dev
+version: 0.12.0
+appVersion: 0.12.0
 home: https://github.com/lockfs/lockfs
