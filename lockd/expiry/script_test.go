@@ -29,6 +29,8 @@ import (
 //	stall                 start holding back the proposed commands, as a slow disk would
 //	resume                apply those commands, and stop holding them back
 //	fail                  drop those commands, and stop holding them back
+//	downgrade             report that a host runs a version before 0.12
+//	upgrade               report that no host does
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		r := &script{d: New(1), s: state.New()}
@@ -167,6 +169,8 @@ func (r *script) line(t *testing.T, line string) {
 		r.d.HandleChanges(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
 	case "lose", "find":
 		r.lost = verb == "lose"
+	case "downgrade", "upgrade":
+		r.d.SetLateRenewers(verb == "downgrade")
 	case "stall":
 		r.isStalled = true
 	case "resume", "fail":

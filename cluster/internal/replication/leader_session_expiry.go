@@ -136,6 +136,15 @@ func (e *SessionExpirer) StopLeading() {
 	e.wake()
 }
 
+// SetLateRenewers says whether any host runs a version before 0.12. See
+// [expiry.Tracker.SetLateRenewers].
+func (e *SessionExpirer) SetLateRenewers(exist bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.tracker.SetLateRenewers(exist)
+	e.proposeDue()
+}
+
 // HandleSnapshot is called when a snapshot has replaced the state. On the leader, it gives every
 // session a full TTL from now.
 func (e *SessionExpirer) HandleSnapshot(view *state.View) {
