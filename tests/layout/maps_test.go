@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -33,6 +34,45 @@ func TestMapsListEveryFile(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The package comment of fs also lists the directories below it, in the first column of a map.
+func TestMapOfFSListsEveryDirectory(t *testing.T) {
+	firstColumn := regexp.MustCompile(`(?m)^//\t(\w+(?:, \w+)*)  `)
+	_, packageMaps, _ := strings.Cut(read(t, "fs/doc.go"), "// The packages below internal")
+	var listed []string
+	for _, match := range firstColumn.FindAllStringSubmatch(packageMaps, -1) {
+		listed = append(listed, strings.Split(match[1], ", ")...)
+	}
+
+	existing := slices.Concat(subdirectories(t, "fs"), subdirectories(t, "fs/internal"))
+	for _, name := range existing {
+		if !slices.Contains(listed, name) {
+			t.Errorf("the map in fs/doc.go omits the directory %s", name)
+		}
+	}
+	for _, name := range listed {
+		if !slices.Contains(existing, name) {
+			t.Errorf("fs/doc.go lists the directory %s, which does not exist", name)
+		}
+	}
+}
+
+// subdirectories returns the names of the directories in dir, except for internal, testdata and
+// hidden ones.
+func subdirectories(t *testing.T, dir string) (names []string) {
+	entries, err := os.ReadDir(filepath.Join("../..", dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range entries {
+		name := entry.Name()
+		isExempt := name == "internal" || name == "testdata" || strings.HasPrefix(name, ".")
+		if entry.IsDir() && !isExempt {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // matchSources returns the names of the files in dir that match a pattern, except for tests.
