@@ -33,8 +33,9 @@ type Leader struct {
 // partition or a frozen daemon has outlasted the host's lease. It continues with the current value
 // after the outage. An error is the last thing that it yields.
 //
-// All of a process's watches of one key share a stream. A watch creates nothing: while the directory
-// is missing, the value is empty.
+// All of a process's watches of one key share a stream. With LocksOptions.Lazy, the object's first
+// call sets up the directory, even if that call is Watch. After that, a watch creates nothing:
+// while the directory is missing, the value is empty.
 func (s *Locks) Watch(ctx context.Context, key string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		err := s.follow(ctx, key, valueSubject, func(state keyState) bool {
