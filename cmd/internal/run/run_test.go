@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
@@ -180,25 +179,17 @@ func TestLockErrorExitCodes(t *testing.T) {
 	}
 }
 
-func TestManualHasEveryOptionAndVariable(t *testing.T) {
+// The manual leaves the list of options to the help; see TestGroupedHelpLeavesNothingUngrouped.
+func TestManualHasEveryVariable(t *testing.T) {
 	page, err := os.ReadFile("../../manual/running.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	check := func(name string) {
-		if !regexp.MustCompile("`" + name + "[` ]").Match(page) {
-			t.Errorf("running.md does not have %s", name)
-		}
-	}
-	cmd, _ := newCommand()
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if !f.Hidden {
-			check("--" + f.Name)
-		}
-	})
 	for _, variable := range new(options).commandEnvironment(acquiredLock{slot: 1}) {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "LOCKFS_") && os.Getenv(name) == "" {
-			check(name)
+		name, _, _ := strings.Cut(variable, "=")
+		isSetByRun := strings.HasPrefix(name, "LOCKFS_") && os.Getenv(name) == ""
+		if isSetByRun && !regexp.MustCompile("`"+name+"[` ]").Match(page) {
+			t.Errorf("running.md does not have %s", name)
 		}
 	}
 }

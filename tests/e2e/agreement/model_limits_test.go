@@ -198,8 +198,8 @@ func (m *model) checkVictim(victim *lock) {
 }
 
 // checkNoDeadlock rejects a cycle that may or may not be broken. "Some deadlocks go undetected"
-// (details.md, "Deadlocks"), and independent handlers or workers can "look like a deadlock"
-// (coordination.md, "Detect deadlocks").
+// (details.md, "Deadlocks"), and detection "can mistake a long wait for a deadlock"
+// (packages.md, "Deadlock detection").
 func (m *model) checkNoDeadlock() {
 	for _, l := range m.findLocks((*lock).detectsDeadlocks) {
 		m.rejectIf(isInCycle(l, m.possibleDependencies))

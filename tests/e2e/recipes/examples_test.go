@@ -8,6 +8,7 @@ import (
 const (
 	rebootPage  = "examples/reboot/README.md"
 	servicePage = "examples/single-service/README.md"
+	workersPage = "examples/server-with-workers/README.md"
 )
 
 // unitCommand returns the command that a systemd unit or drop-in starts, for a service named job.

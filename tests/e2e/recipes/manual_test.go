@@ -111,7 +111,7 @@ func serverStopsItsOwnWorkers(s scene) checks {
 		trap 'kill -USR1 $!; wait $!; echo "the server has stopped"; exit' TERM
 		bash -c 'trap "echo the worker has finished; exit" USR1; echo started; sleep 1000 & wait' &
 		wait`)
-	s.faulty.start("web", codeBlock(s.t, runningPage, "lockfs run --on-loss URG"))
+	s.faulty.start("web", codeBlock(s.t, workersPage, "lockfs run --on-loss URG"))
 	s.faulty.awaitOutput("web", "started")
 	return checks{during: func() {
 		mustContain(s.t, s.faulty.awaitExit("web", exitLost), "the worker has finished\n", "the server has stopped\n")
