@@ -22,11 +22,14 @@ and in no other. Paths in a page, such as examples/lvm, refer to the lockfs sour
 With SECTION, help prints only that part of the page. Pass its heading, or its anchor from a link.
 TOPIC#SECTION works too.
 
+For any other word or phrase, help lists the sections that mention it, and exits with 64.
+
 On a terminal, pages open in $PAGER, or in less by default. Set PAGER= to disable paging.`,
 		Example: `  lockfs help cron
   lockfs help troubleshooting
   lockfs help reference exit-codes
-  lockfs help snapshot save`,
+  lockfs help snapshot save
+  lockfs help etcd`,
 		Annotations:       exitCodes("0   success", "64  no such command, topic or section"),
 		ValidArgsFunction: completeHelp,
 		RunE:              runHelp,
@@ -45,9 +48,11 @@ func runHelp(help *cobra.Command, args []string) error {
 	}
 
 	topic, anchor, _ := strings.Cut(args[0], "#")
+	term := strings.Join(args, " ")
 	page, ok := manual.Find(topic)
 	if !ok {
-		return unknownTopicError(help.Root(), topic)
+		matches := manual.Search(term)
+		return reportWithMatches(help, unknownTopicError(help.Root(), topic, matches), matches)
 	}
 	name := strings.TrimSpace(anchor + " " + strings.Join(args[1:], " "))
 	if name == "" {
@@ -55,9 +60,28 @@ func runHelp(help *cobra.Command, args []string) error {
 	}
 	section, ok := page.FindSection(name)
 	if !ok {
-		return unknownSectionError(page, name)
+		// The first word of a phrase such as "fencing token" can happen to name a page.
+		return reportWithMatches(help, unknownSectionError(page, name), manual.Search(term))
 	}
 	return printPaged(help.OutOrStdout(), section.Text())
+}
+
+// maxMatches limits how many sections help lists for a term that is no command or topic.
+const maxMatches = 6
+
+// reportWithMatches prints an error, followed by the best matches in the manual. It keeps the
+// error's exit code, because scripts use help to test whether a command exists.
+func reportWithMatches(help *cobra.Command, err error, matches []manual.Match) error {
+	if len(matches) == 0 {
+		return err
+	}
+	w := help.ErrOrStderr()
+	code := exit.Report(w, err)
+	fmt.Fprintln(w, "The manual mentions it in:")
+	for _, match := range matches[:min(len(matches), maxMatches)] {
+		fmt.Fprintln(w, "  lockfs help", match.Place)
+	}
+	return exit.Status(code)
 }
 
 // listTopics returns the manual's table of contents, with a blank line before each book.
@@ -74,14 +98,13 @@ func listTopics() string {
 }
 
 // unknownTopicError returns the error for a help argument that matches neither a command nor a
-// manual page. It suggests related topics if there are any.
-func unknownTopicError(root *cobra.Command, word string) error {
+// manual page. It suggests a similar name, unless a heading shows that the word is no typo.
+func unknownTopicError(root *cobra.Command, word string, matches []manual.Match) error {
 	advice := "lockfs help lists the topics"
-	if meansStop(word) {
-		advice = stopAdvice
-	} else if places := manual.SearchHeadings(word); len(places) > 0 {
-		advice = "this word appears in a heading of " + helpCalls(places)
-	} else if similar := suggestTopic(root, word); similar != "" {
+	isInHeading := len(matches) > 0 && matches[0].IsInHeading()
+	if instead := adviceFor(word); instead != "" {
+		advice = instead
+	} else if similar := suggestTopic(root, word); similar != "" && !isInHeading {
 		advice = "did you mean " + similar + "?"
 	}
 	return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}

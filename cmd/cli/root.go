@@ -113,8 +113,8 @@ One host needs nothing but a running daemon. To add hosts, see lockfs help clust
 				return nil
 			}
 			e := &exit.Error{Op: args[0], What: "no such command", Do: "see lockfs --help", Code: exit.Usage}
-			if meansStop(args[0]) {
-				e.Do = stopAdvice
+			if advice := adviceFor(args[0]); advice != "" {
+				e.Do = advice
 				return e
 			}
 			suggestion := suggestCommand(cmd, args[0])

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,8 +24,18 @@ var synonyms = map[string]string{
 // stopAdvice answers the words with which people try to stop a daemon. No command does that.
 const stopAdvice = "to stop the daemon, run systemctl stop lockfs, press Ctrl-C in its terminal, or kill the pid that lockfs status shows"
 
-func meansStop(word string) bool {
-	return slices.Contains([]string{"stop", "shutdown", "umount", "unmount"}, strings.ToLower(word))
+// historyAdvice answers `lockfs history`. The history is a flag of another command.
+const historyAdvice = "to see who has held a lock, run lockfs events --since 1h PATH"
+
+// adviceFor returns what to do instead of a command that people expect but lockfs lacks, or "".
+func adviceFor(word string) string {
+	switch strings.ToLower(word) {
+	case "stop", "shutdown", "umount", "unmount":
+		return stopAdvice
+	case "history":
+		return historyAdvice
+	}
+	return ""
 }
 
 // suggestCommand returns the subcommands that the user may have meant by a mistyped word, joined by

@@ -81,6 +81,35 @@ func TestEveryLinkedSectionCanBePrinted(t *testing.T) {
 	}
 }
 
+func TestSearchLeadsToSectionsThatMentionTheTerm(t *testing.T) {
+	for _, term := range []string{"etcd", "Consul", "quorum", "fencing token"} {
+		matches := Search(term)
+		if len(matches) == 0 {
+			t.Errorf("%q is not found", term)
+		}
+		for _, match := range matches {
+			topic, anchor, hasAnchor := strings.Cut(match.Place, " ")
+			page, _ := Find(topic)
+			text := page.Text()
+			if hasAnchor {
+				section, _ := page.FindSection(anchor)
+				text = section.Text()
+			}
+			if !strings.Contains(strings.Join(splitWords(text), " "), strings.ToLower(term)) {
+				t.Errorf("%q leads to %q, which does not mention it", term, match.Place)
+			}
+		}
+	}
+}
+
+func TestSearchMatchesOnlyWholeWords(t *testing.T) {
+	for _, term := range []string{"", "?", "s", "quoru", "uorum", "token fencing quorum"} {
+		if matches := Search(term); len(matches) > 0 {
+			t.Errorf("Search(%q) = %v, want nothing", term, matches)
+		}
+	}
+}
+
 func TestText(t *testing.T) {
 	long := strings.Repeat("word ", 12)
 	for _, c := range []struct{ name, markdown, want string }{

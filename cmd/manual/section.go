@@ -1,7 +1,6 @@
 package manual
 
 import (
-	"slices"
 	"strings"
 	"unicode"
 )
@@ -54,26 +53,6 @@ func (p Page) FindSection(name string) (Section, bool) {
 		}
 	}
 	return Section{}, false
-}
-
-// SearchHeadings finds the pages whose title or headings contain word or its plural. For each one,
-// it returns the arguments for `lockfs help`: the topic, and the anchor if only one section matches.
-func SearchHeadings(word string) (places []string) {
-	word = normalizeWord(word)
-	hasWord := func(heading string) bool {
-		words := splitWords(heading)
-		return slices.Contains(words, word) || slices.Contains(words, word+"s")
-	}
-
-	for _, page := range Pages() {
-		matches := slices.DeleteFunc(page.Sections(), func(s Section) bool { return !hasWord(s.Heading) })
-		if hasWord(page.Title) || len(matches) > 1 {
-			places = append(places, page.Topic)
-		} else if len(matches) == 1 {
-			places = append(places, page.Topic+" "+matches[0].Anchor)
-		}
-	}
-	return places
 }
 
 // anchorOf returns the anchor that GitHub gives a heading, so that the same links work there and in
