@@ -29,6 +29,10 @@ process is itself waiting, why follows the chain to its end. A host that is part
 cluster cannot tell whether PATH is free. For a persistent slot, why shows the host that it belongs
 to, and tells you if that host is no longer in the cluster.
 
+why also shows what a holder is waiting for, on any host. That includes the command of lockfs run or
+flock(1), and its children. On the holder's own host, why tells you if the holder or one of its
+descendants is stopped, as by Ctrl-Z, SIGSTOP or a debugger.
+
 A chain leaves out requests that are unlikely to keep a process from releasing its lock, such as a
 standby's campaign: those that it made before it got the lock and, for a process on this host, those
 of its other tasks. A revoked lock is shown as lost while its holder is given time to stop. Other
@@ -63,6 +67,9 @@ hosts than the holder's can tell that only for a PW or EX lock on the file PATH.
 		isFree := r.isFree()
 		switch {
 		case *asJSON:
+			holders := r.listHolders().locks
+			r.HolderWaits = r.findHolderWaits(holders)
+			r.StoppedHolders = r.findStoppedHolders(holders)
 			err = output.JSON(cmd.OutOrStdout(), r)
 		case !isFree || r.staleReason == "":
 			err = r.print(cmd.OutOrStdout(), time.Now())
@@ -97,14 +104,23 @@ type lockReport struct {
 	WaitingAbove []control.Lock `json:"waiting-above,omitempty"`
 	// SilentHost does not respond, and holds up the queue until its session expires.
 	SilentHost string `json:"silent-host,omitempty"`
+	// HolderWaits has the other requests of the holders and their commands. It and StoppedHolders
+	// are set only for --json; the text also covers the holders that its chains lead to.
+	HolderWaits    []control.Lock  `json:"holder-waits,omitempty"`
+	StoppedHolders []stoppedHolder `json:"stopped-holders,omitempty"`
 
 	mount       control.Mount
-	allWaiting  []control.Lock // every waiting request in the tree
-	staleReason string         // why the report may be stale; empty if it is current
+	waits       waitIndex // every waiting request in the tree
+	staleReason string    // why the report may be stale; empty if it is current
 }
 
 func (r lockReport) isFree() bool {
 	return len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below)+len(r.WaitingAbove) == 0
+}
+
+func (r lockReport) listHolders() (holders holderList) {
+	holders.add(slices.Concat(r.Held, r.Above, r.Below))
+	return holders
 }
 
 // findBlockers builds a resource's report from the held locks and waiting requests that affect it.
@@ -135,11 +151,12 @@ func findBlockers(about resource) (r lockReport, err error) {
 		return r, err
 	}
 	r.Waiting = about.ownLocks(r.Waiting)
-	r.allWaiting, err = m.Waiting("")
+	allWaiting, err := m.Waiting("")
 	if err != nil {
 		return r, err
 	}
-	for _, l := range r.allWaiting {
+	r.waits = newWaitIndex(allWaiting)
+	for _, l := range allWaiting {
 		if isAbove(resourcePath(l), r.Path) && !queue.Compatible(l.Mode, queue.EX.Intent()) {
 			r.WaitingAbove = append(r.WaitingAbove, l)
 		}
@@ -170,9 +187,7 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
 		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describeHolder(l), l.ModeText(), path, heldSince(now, l))
-		if at := l.Fields.Get("lock-delay"); at != "" {
-			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
-		}
+		chains.printLockDelay(l)
 		chains.printBlockers(l)
 	}
 	for _, l := range r.WaitingAbove {
@@ -184,6 +199,11 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 	}
 	for _, l := range r.Below {
 		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
+	}
+
+	chains.printHolderWaits()
+	for _, holder := range r.findStoppedHolders(chains.inTheWay.locks) {
+		holder.print(b)
 	}
 
 	if r.SilentHost != "" {

@@ -18,6 +18,8 @@ const (
 	// that is longer than this is abbreviated if it repeats the list printed for the previous
 	// request in the queue.
 	fewBlockers = 3
+	// maxHolderWaits limits the requests that printHolderWaits prints. A server can have thousands.
+	maxHolderWaits = 10
 )
 
 // chainPrinter prints the chains of processes that block the requests for one resource, as shown by
@@ -27,10 +29,10 @@ type chainPrinter struct {
 	out       *bufio.Writer
 	now       time.Time
 	conflicts conflictFinder
+	waits     waitIndex
 
-	// waitsOf maps a process (HOST:PID) to the waiting requests that may keep it from releasing its
-	// locks. These are its own requests, and those of processes that have inherited its locks.
-	waitsOf map[string][]control.Lock
+	// inTheWay starts with the report's holders, and gains those that the chains lead to.
+	inTheWay holderList
 	// holders is the set of processes that hold a lock on the resource, or on a path above or below
 	// it.
 	holders   map[string]bool
@@ -52,21 +54,9 @@ func keyOf(request control.Lock) requestKey { return requestKey{request.Path, re
 
 func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrinter {
 	p := &chainPrinter{
-		out: out, now: now, waitsOf: map[string][]control.Lock{},
+		out: out, now: now, waits: r.waits, inTheWay: r.listHolders(),
 		conflicts: conflictFinder{mount: r.mount, nearby: map[string]map[string][]control.Lock{}},
 		holders:   map[string]bool{}, ahead: map[string]bool{}, followed: map[requestKey]bool{}, explained: map[requestKey]bool{},
-	}
-
-	for _, l := range r.allWaiting {
-		names := []string{l.HolderName()}
-		for from := range strings.SplitSeq(l.Fields.Get("inherits"), ",") {
-			if name := processName(from); name != "" && !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-		for _, name := range names {
-			p.waitsOf[name] = append(p.waitsOf[name], l)
-		}
 	}
 
 	for _, l := range slices.Concat(r.Held, r.Above, r.Below) {
@@ -122,12 +112,49 @@ func (p *chainPrinter) printRequestAbove(l control.Lock) {
 	p.printBlockers(l)
 }
 
+// printHolderWaits prints what the holders and their commands wait for, unless a chain has shown
+// it. It must be called after the resource's own requests have been printed.
+func (p *chainPrinter) printHolderWaits() {
+	printed := 0
+	for i := 0; i < len(p.inTheWay.locks); i++ { // printChains can append to the list
+		held := p.inTheWay.locks[i]
+		for _, l := range p.waits.waitsDelaying(held) {
+			key := keyOf(l)
+			if p.explained[key] {
+				continue
+			}
+			if printed == maxHolderWaits {
+				p.printLine(0, "more requests of the holders are waiting; lockfs ls lists them all")
+				return
+			}
+			printed++
+			p.followed[key] = true
+			p.explained[key] = true
+
+			who := describeHolder(l)
+			if l.HolderName() != held.HolderName() {
+				who += ", which runs under " + held.HolderName() + ","
+			}
+			p.printLine(0, "%s waits for %s on %s%s", who, l.ModeText(), output.Printable(l.Path), heldSince(p.now, l))
+			p.printLockDelay(l)
+			p.printChains(l, l.BlockedBy(), 1)
+		}
+	}
+}
+
+func (p *chainPrinter) printLockDelay(request control.Lock) {
+	if at := request.Fields.Get("lock-delay"); at != "" {
+		p.printLine(0, "  %s is in a lock delay after the failure of a host", output.Printable(at))
+	}
+}
+
 // printChains prints the processes that block a request, at the given indentation level. If a
 // blocker is itself held up, it recursively prints what blocks that process.
 func (p *chainPrinter) printChains(request control.Lock, blockers []string, level int) {
 	for _, by := range blockers {
 		name := processName(by)
 		held := p.conflicts.heldBy(name, request)
+		p.inTheWay.add(held[:min(len(held), 1)])
 		waits := p.relevantWaits(name, request, held)
 		line := "blocked by " + output.Printable(by) + p.describeLocksElsewhere(request, held)
 		hasNewWait := slices.ContainsFunc(waits, func(l control.Lock) bool { return !p.followed[keyOf(l)] })
@@ -161,7 +188,7 @@ func (p *chainPrinter) printWaits(waits []control.Lock, level int) {
 // neither can be found, it returns all of them.
 func (p *chainPrinter) relevantWaits(process string, request control.Lock, held []control.Lock) (waits []control.Lock) {
 	hasConflict := len(held) > 0
-	for _, l := range p.waitsOf[process] {
+	for _, l := range p.waits.byProcess[process] {
 		if len(held) == 0 && !areCompatible(request, l) {
 			hasConflict = true
 			if l.Path != request.Path || l.QueuePosition < request.QueuePosition {
@@ -172,7 +199,7 @@ func (p *chainPrinter) relevantWaits(process string, request control.Lock, held 
 		}
 	}
 	if !hasConflict {
-		return p.waitsOf[process]
+		return p.waits.byProcess[process]
 	}
 	return waits
 }

@@ -5,8 +5,10 @@ import (
 	"runtime/metrics"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -59,6 +61,7 @@ func (d *daemon) statusFields() []fs.StatusField {
 		{Key: "quarantined", Value: flagValue[d.node.IsQuarantined()]},
 		{Key: "drain", Value: d.o.Drain.String()},
 		{Key: "version", Value: Version}, {Key: "pid", Value: strconv.Itoa(os.Getpid())},
+		{Key: "pid-namespace", Value: pidNamespace()},
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},
 		// requests of processes in other PID namespaces
 		{Key: "unseen-requests", Value: number(d.host.OtherNamespaceRequests())},
@@ -70,6 +73,9 @@ func (d *daemon) statusFields() []fs.StatusField {
 	}
 	return append(facts, d.fenceFields()...)
 }
+
+// pidNamespace lets a command tell whether the PIDs in listings are those that it sees in /proc.
+var pidNamespace = sync.OnceValue(kill.PIDNamespace)
 
 // formatWaitText explains why the cluster's format level has not been raised yet. It returns "" if
 // this version supports no higher level.

@@ -333,6 +333,9 @@ func (f *FS) describeBlockers(t *keyValueLines, lister *lockd.Lister, lock *lock
 		t.add("circle", lister.CycleKind(lock))
 	}
 	t.add("inherits", formatProcesses(inherits, false))
+	if lock.Wanted != queue.None {
+		t.add("ancestors", formatProcesses(lister.Ancestors(lock), false))
+	}
 }
 
 // describeHoldOptions appends the lines that describe a hold or keyed lock. It shows only part of
