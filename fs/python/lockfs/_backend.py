@@ -33,6 +33,9 @@ class Listener(Protocol):
     def on_loss(self, path: str, reason: str) -> None:
         """The holder must stop working."""
 
+    def on_unexplained_loss(self, file: File) -> None:
+        """Call on_loss with file.describe_loss(), on a thread that may wait for the cluster."""
+
     def on_thread_error(self, error: BaseException) -> None:
         """A thread has failed at the request's or the lock's work, so neither can be relied on."""
 
@@ -63,7 +66,10 @@ class File(Protocol):
     def is_held(self) -> bool: ...
 
     def describe_loss(self) -> str:
-        """Return LOST, with the cause if that is known. Call it only for a lock that is lost."""
+        """Return LOST, with the cause if that is known. Call it only for a lock that is lost.
+
+        It can wait for a commit, so the watcher's threads must not call it.
+        """
 
     def is_wanted(self) -> bool:
         """Report whether the lock has blocked a request in its mode, or call on_answer later."""

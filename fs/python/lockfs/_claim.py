@@ -104,6 +104,7 @@ class Claim:
         self._started_at = 0.0
         self._error: BaseException | None = None
         self._loss_message = f"{paths[0]}: {LOST}"
+        self._lost_file: File | None = None  # until the cause of its loss is read
         self._operations: list[Operation] = []
         self._should_end = False
         self._is_stopped = False  # lost is set only because the application has asked to stop
@@ -213,12 +214,19 @@ class Claim:
         self._pools.holders.submit(self._run)
 
     def on_loss(self, path: str, reason: str) -> None:
+        lacks_cause = self.is_lost() and self._loss_message == f"{path}: {LOST}"
+        if lacks_cause and reason.startswith(f"{LOST}: "):
+            self._loss_message = f"{path}: {reason}"
         if self.is_lost() or self.is_released:
             return
         self._is_stopped = False
         self._loss_message = f"{path}: {reason}"
         self.lost.set()
         self.on_answer()  # It may be waiting for a later key.
+
+    def on_unexplained_loss(self, file: File) -> None:
+        self._lost_file = file
+        self.on_answer()
 
     def on_thread_error(self, error: BaseException) -> None:
         """Fail a request that waits. A holder is told as for a loss, and releases as usual."""
@@ -274,6 +282,9 @@ class Claim:
             self._release_all()
 
     def _do_what_is_due(self) -> None:
+        if (file := self._lost_file) and file in self._files.values():
+            self._lost_file = None
+            self.on_loss(file.path, file.describe_loss())
         if self._operations:
             self._advance_operations()
         if self._should_end:

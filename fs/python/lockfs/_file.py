@@ -17,11 +17,12 @@ from ._modes import WRITE_MODES
 from ._notices import Notices
 from ._options import Options
 from ._own_directories import OwnDirectory, own_directories
-from ._threads import new_mutex, unpatched
+from ._threads import monotonic, new_mutex, unpatched
 from ._watcher import TICK, watcher
 
 _READ_SIZE = 16384
 _MAX_SILENCE = 1  # seconds
+_MAX_CAUSE_DELAY = 0.1  # seconds for which a known loss waits for its cause
 _NO_CLUSTER = "this host cannot reach its cluster"
 
 
@@ -60,6 +61,7 @@ class MountedFile:
         self._mutex = new_mutex()  # keeps the descriptor open while the watcher uses it
         self._is_closed = False
         self._is_polled_for_loss = False
+        self._loss_seen_at: float | None = None
 
         self._has_current_daemon = True
         self._fd = self._open(wait)
@@ -288,7 +290,7 @@ class MountedFile:
             if self._is_closed:
                 return
             if _has_error(self._fd):
-                self._report_loss(self.describe_loss())
+                self._note_loss()
             elif self._is_polled_for_notices:
                 # The notice may have to wait for a commit, but a loss must not.
                 self._watcher.poll_once(self, self._fd, 0)
@@ -312,8 +314,16 @@ class MountedFile:
                 reason = self._refresh_lease()
             except OSError:
                 reason = LOST
-            if reason:
+            if reason == LOST:
+                self._note_loss()
+            elif reason:
                 self._report_loss(reason)
+
+    def _note_loss(self) -> None:
+        """Have another thread read the cause. If that takes too long, check_deadline reports."""
+        if self._loss_seen_at is None and not self._is_releasing:
+            self._loss_seen_at = monotonic()
+            self._listener.on_unexplained_loss(self)
 
     def _report_loss(self, reason: str) -> None:
         """The result of a release is final. A draining daemon exits right after the last one."""
@@ -325,6 +335,8 @@ class MountedFile:
             self._listener.on_thread_error(error)
 
     def check_deadline(self, silence: float) -> None:
+        if self._loss_seen_at is not None and monotonic() - self._loss_seen_at > _MAX_CAUSE_DELAY:
+            self._report_loss(LOST)
         lease = self._directory.lease
         if lease is None:
             return
@@ -342,7 +354,7 @@ class MountedFile:
         if self._options.is_leader:
             lease = _ioctl.read_lease_as_leader(self._fd, has_ttl=self._options.ttl is not None)
             self._directory.note_lease(lease)
-            return self.describe_loss() if lease.is_lock_lost else _reason_to_step_down(lease)
+            return LOST if lease.is_lock_lost else _reason_to_step_down(lease)
 
         last = self._directory.lease
         if last is None or last.is_stale(has_new_grant=not self._is_granted):

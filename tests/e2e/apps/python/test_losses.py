@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import unittest
+from unittest import mock
 
 import lockfs
 from fixtures import OnFakes, OnMount
+from lockfs import _ioctl
 from test_locks import eventually
 
 EXPIRY = "the lock was lost: its TTL expired$"
@@ -77,7 +80,21 @@ class Fake(OnFakes, Contract, unittest.IsolatedAsyncioTestCase):
 
 
 class Mounted(OnMount, Contract, unittest.IsolatedAsyncioTestCase):
-    pass
+    def test_loss_does_not_wait_for_its_cause(self) -> None:
+        is_committed = threading.Event()  # The daemon holds a notice back until then.
+        read_notice = _ioctl.read_notice
+
+        def read_after_commit(fd: int) -> _ioctl.Notice | None:
+            is_committed.wait()
+            return read_notice(fd)
+
+        with self.assertRaisesRegex(lockfs.LostError, EXPIRY):
+            with self.locks.lock("a", ttl=3600) as lock:
+                with mock.patch.object(_ioctl, "read_notice", read_after_commit):
+                    lock.renew(1)
+                    was_told = lock.lost.wait(30)
+                    is_committed.set()
+        self.assertTrue(was_told)
 
 
 if __name__ == "__main__":
