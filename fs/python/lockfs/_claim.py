@@ -22,13 +22,14 @@ from ._modes import WRITE_MODES
 from ._options import Options
 from ._stops import stop_poller
 from ._tasks import InheritingMember, TaskMember
-from ._threads import Job, PerProcess, Pool, Turns, sleep
+from ._threads import Job, PerProcess, Pool, Turns, monotonic, sleep
 
 OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
 _TIMEOUT_SLACK = 0.25  # how long the daemon may take to report that the timeout has expired
 TRY_LOCK_LIMIT = 15  # A daemon that is running answers a try-lock sooner, even in a partition.
 _MAX_TRY_LOCK_OPENS = 3
 SHORTEST_WAIT = 0.001
+_CLEANUP_TIME = 2  # seconds for which a leader can go on renewing after a stop
 
 
 class _Pools:
@@ -108,6 +109,7 @@ class Claim:
         self._operations: list[Operation] = []
         self._should_end = False
         self._is_stopped = False  # lost is set only because the application has asked to stop
+        self._cleanup_ends_at: float | None = None  # set by the first renewal after a stop
         self._has_refused_renewal = False
 
         self._turns = Turns()
@@ -156,15 +158,19 @@ class Claim:
             raise LockError(f"{self.current_path}: the lock was released; use it inside its block")
 
     def check_renewable(self) -> None:
-        """Like check_held, but also raise for a leader that was asked to stop.
+        """Like check_held, but also raise for a leader that ignores a request to stop.
 
-        Its loop may look at nothing but the result of renew. It still has the lock, and can use it
-        in every other way while it cleans up.
+        Its loop may look at nothing but the result of renew. The first renewals succeed, because
+        another loop may be finishing its last round.
         """
         self.check_held()
         if self.options.is_leader and self.options.stop and self.options.stop.is_set():
             self._stop()  # The poller may not have seen it yet.
-        if self._is_stopped:
+        if not self._is_stopped:
+            return
+        if self._cleanup_ends_at is None:
+            self._cleanup_ends_at = monotonic() + _CLEANUP_TIME
+        elif monotonic() > self._cleanup_ends_at:
             self._has_refused_renewal = True
             raise LostError(f"{self.current_path}: cannot renew, because the leader must stop")
 

@@ -210,8 +210,9 @@ class Locks(KeyCalls):
         lock.renew at least that often, and its successor then does not wait for it.
 
         Setting `stop` ends the campaign. A candidate then returns None, and a leader is told
-        through lock.lost. It keeps the lock while it cleans up, but lock.renew raises LostError.
-        lead returns work's result, or None after that error or if the lock was really lost.
+        through lock.lost. It keeps the lock while it cleans up, but lock.renew raises LostError if
+        it goes on renewing for 2 s. lead returns work's result, or None after that error or if the
+        lock was really lost.
         """
         check_stop(stop)
         while stop is None or not stop.is_set():

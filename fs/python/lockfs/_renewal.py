@@ -10,7 +10,7 @@ from ._options import checked_renewal
 
 
 class Renewal:
-    """See _claim.Operation. A loss or a stop ends the caller's wait, even with a frozen daemon."""
+    """See _claim.Operation. A loss ends the caller's wait, even if the daemon is frozen."""
 
     def __init__(self, claim: Claim, path: str, ttl: float | None) -> None:
         if claim.options.ttl is None:
@@ -26,7 +26,7 @@ class Renewal:
             self._start()
             self._done.wait()
         finally:
-            self._claim.lost.unsubscribe(self._done.set)
+            self._claim.lost.unsubscribe(self._wake_if_lost)
         self._raise_unless_renewed()
 
     async def run_async(self) -> None:
@@ -34,7 +34,7 @@ class Renewal:
             self._start()
             await self._done.wait_async()
         finally:
-            self._claim.lost.unsubscribe(self._done.set)
+            self._claim.lost.unsubscribe(self._wake_if_lost)
         self._raise_unless_renewed()
 
     def advance(self, file: File | None) -> bool:
@@ -50,10 +50,14 @@ class Renewal:
 
     def _start(self) -> None:
         self._claim.check_renewable()
-        self._claim.lost.subscribe(self._done.set)
+        self._claim.lost.subscribe(self._wake_if_lost)
         self._claim.submit(self)
 
+    def _wake_if_lost(self) -> None:
+        if self._claim.is_lost():
+            self._done.set()
+
     def _raise_unless_renewed(self) -> None:
-        self._claim.check_renewable()
+        self._claim.check_held()
         if self._error:
             raise self._error

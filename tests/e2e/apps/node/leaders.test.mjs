@@ -1,17 +1,37 @@
 // Tests of a leader that has a TTL.
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { BusyError, FakeLocks, LostError } from "../../../../fs/node/lockfs.js";
 import { aborted, both } from "./fixtures.mjs";
 
 const ttl = 3_600_000;
 
+async function keepRenewing(renew) {
+	for (let round = 0; round < 600; round++) {
+		await renew();
+		await sleep(100);
+	}
+}
+
+both("an aborted leader finishes its round", async ({ locks }) => {
+	const campaign = new AbortController();
+	const result = await locks.lead("a", { ttl, signal: campaign.signal }, async (lock) => {
+		while (!lock.signal.aborted) {
+			campaign.abort();
+			await lock.renew();
+		}
+		return "done";
+	});
+	assert.equal(result, "done");
+});
+
 both("an abort ends a leader that only renews", async ({ locks }) => {
 	const campaign = new AbortController();
 	const leading = locks.lead("a", { ttl, signal: campaign.signal }, async ({ renew }) => {
 		await renew();
 		campaign.abort();
-		await renew();
+		await keepRenewing(renew);
 	});
 	await assert.rejects(leading, (error) => error === campaign.signal.reason);
 	assert.equal(await locks.locked("a"), false);
@@ -21,7 +41,7 @@ both("an aborted leader keeps its lock while it cleans up", async ({ locks }) =>
 	const campaign = new AbortController();
 	const result = await locks.lead("a", { ttl, signal: campaign.signal }, async (lock) => {
 		campaign.abort();
-		await assert.rejects(lock.renew(), LostError);
+		await assert.rejects(keepRenewing(lock.renew), LostError);
 		await lock.setValue("checkpoint");
 		return "done";
 	});
@@ -33,7 +53,7 @@ both("an error of the cleanup is passed on", async ({ locks }) => {
 	const campaign = new AbortController();
 	const leading = locks.lead("a", { ttl, signal: campaign.signal }, ({ renew }) => {
 		campaign.abort();
-		return renew().catch(() => Promise.reject(new URIError()));
+		return keepRenewing(renew).catch(() => Promise.reject(new URIError()));
 	});
 	await assert.rejects(leading, URIError);
 });

@@ -2,21 +2,39 @@
 
 import asyncio
 import threading
+import time
 import unittest
 
 import lockfs
 from fixtures import OnFakes, OnMount
 
 
+def keep_renewing(lock: lockfs.Lock) -> None:
+    for _ in range(600):
+        lock.renew()
+        time.sleep(0.1)
+
+
 class Contract:
+    def test_stopped_leader_finishes_its_round(self) -> None:
+        stop = threading.Event()
+
+        def work(lock: lockfs.Lock) -> str:
+            while not lock.lost.is_set():
+                stop.set()
+                lock.renew()
+            return "done"
+
+        self.assertEqual(self.locks.lead("a", work, ttl=3600, stop=stop), "done")
+
     def test_stop_ends_a_leader_that_only_renews(self) -> None:
         stop = threading.Event()
 
         def work(lock: lockfs.Lock) -> None:
             lock.renew()
             stop.set()
-            lock.renew()
-            self.fail("the leader has renewed after its stop")
+            keep_renewing(lock)
+            self.fail("the leader has kept renewing after its stop")
 
         self.assertIsNone(self.locks.lead("a", work, ttl=3600, stop=stop))
         self.assertFalse(self.locks.locked("a"))
@@ -26,7 +44,7 @@ class Contract:
 
         def work(lock: lockfs.Lock) -> str:
             stop.set()
-            self.assertRaises(lockfs.LostError, lock.renew)
+            self.assertRaises(lockfs.LostError, keep_renewing, lock)
             self.assertTrue(lock.lost.is_set())
             self.assertRaises(lockfs.LostError, asyncio.run, lock.arenew())
             lock.set_value(b"checkpoint")
@@ -43,7 +61,7 @@ class Contract:
         def work(lock: lockfs.Lock) -> None:
             stop.set()
             try:
-                lock.renew()
+                keep_renewing(lock)
             finally:
                 raise KeyError
 
