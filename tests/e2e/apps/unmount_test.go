@@ -23,3 +23,14 @@ func TestConstructorCreatesNothingOnABareMountPoint(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeCreatesADirectoryUnderItsPermissionModel(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	harness.Start(t, "lock").MustRunScript(t, `
+		flag=--permission
+		node $flag -e 0 2>/dev/null || flag=--experimental-permission
+		node $flag --allow-worker --allow-fs-read='*' --allow-fs-write="$M/*" \
+			-e 'new (require("`+top+`/fs/node").Locks)(process.env.M + "/orders")'
+		test -d $M/orders`)
+}
