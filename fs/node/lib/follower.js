@@ -132,7 +132,7 @@ class Follower {
 		try {
 			for (;;) {
 				while (this.#waits.size === 0) await stop.race(this.#hasNewWait.take());
-				await this.#reader.rest?.(stop);
+				if (this.#reader.rest) await this.#reader.rest(stop);
 				await stop.race(changes.next());
 				this.#publish(await stop.race(this.#read(changes, stop)).finally(limitRequest(0, stop)));
 			}
