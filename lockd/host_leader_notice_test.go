@@ -6,10 +6,9 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// lead takes a leader's lock on host1. A TTL of 0 means none.
+// lead takes a leader's lock on host1.
 func (r *fenceRig) lead(ino uint64, ttl time.Duration) *lockd.Lock {
 	r.Helper()
 	l := r.lock(ino, queue.EX, 1)
@@ -30,12 +29,10 @@ func TestSuccessorWaitsForALeaderThatHangs(t *testing.T) {
 		loss      string
 		ttl, want time.Duration
 	}{
-		"not after an expired TTL":         {"ttl", time.Hour, 0},
-		"until the end of the TTL":         {"revoke", 6 * time.Second, 6 * time.Second},
-		"for its time to stop":             {"revoke", time.Second, 3 * time.Second},
-		"for at most a session TTL":        {"revoke", time.Hour, state.DefaultTTL},
-		"for a session TTL if it has none": {"revoke", 0, state.DefaultTTL},
-		"after a shutdown":                 {"drain", 6 * time.Second, 6 * time.Second},
+		"not after an expired TTL": {"ttl", time.Hour, 0},
+		"with a long TTL":          {"revoke", time.Hour, 3 * time.Second},
+		"with a short TTL":         {"revoke", time.Second, 3 * time.Second},
+		"after a shutdown":         {"drain", time.Hour, 3 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fenceBubble(t, func(r *fenceRig) {
@@ -81,6 +78,6 @@ func TestSuccessorWaitsForALeaderInACrowd(t *testing.T) {
 		next := r.lockOnce(r.other, plain).mustWait()
 		losses["drain"](r, l)
 		next.mustEnd(nil)
-		r.expectElapsed("the successor got the lock", start, 6*time.Second)
+		r.expectElapsed("the successor got the lock", start, 3*time.Second)
 	})
 }

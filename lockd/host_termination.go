@@ -18,9 +18,9 @@ const NoticeGrace = holders.NoticeGrace
 // for that too, so it must fit into revokeTimeout.
 const noticeTime = revokeTimeout / 2
 
-// minLeaderNoticeTime lets a leader hear of its loss, and then use the 2 seconds that the packages
-// give it to stop.
-const minLeaderNoticeTime = noticeTime + 2*time.Second
+// leaderNoticeTime lets a leader hear of its loss, and then use the 2 seconds that the packages give
+// it to stop. It is no longer, because a leader that hangs delays its successor by all of it.
+const leaderNoticeTime = noticeTime + 2*time.Second
 
 // SetGrace sets a grace period: the holder promises to stop working and close its descriptor within
 // that time after losing the lock. If the lock is revoked, it is not granted to anyone else until
@@ -68,21 +68,11 @@ func (h *Host) startTermination(l *Lock) *holders.Termination {
 		h.clearLock(substitute)
 	})
 	if l.isLeader() {
-		substitute.termination().SetNoticeTime(h.leaderNoticeTime(l))
+		substitute.termination().SetNoticeTime(leaderNoticeTime)
 	}
 	h.table.Substitute(&l.entry, &substitute.entry)
 	h.reporter.addLock(substitute)
 	return substitute.termination()
-}
-
-// leaderNoticeTime returns how long the next holder waits for a leader to close its descriptor. The
-// wait ends with the TTL, so that revoking a leader that hangs hardly delays its replacement.
-func (h *Host) leaderNoticeTime(l *Lock) time.Duration {
-	t := l.ttl()
-	if t == nil {
-		return h.SessionTTL()
-	}
-	return max(t.expiresAt.Sub(h.wallTime()), minLeaderNoticeTime)
 }
 
 // revokeIfInGracePeriod treats the close of a fenced lock as a revocation if the lease is about to

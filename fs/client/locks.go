@@ -216,9 +216,8 @@ func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context,
 
 // LeadWithTTL is like [Locks.Lead], but replaces a leader that hangs. The leader loses its lock
 // unless it calls [KeyLock.Renew] at least once per TTL, and its successor then does not wait for
-// it. After a shutdown or a revocation, the successor waits as with Lead, but only until the
-// TTL would have expired, or for 3 seconds if that is longer. With a daemon before version 0.12, it
-// waits for a second. A TTL of 0 means none.
+// it. After a shutdown or a revocation, the successor waits for at most 3 seconds, or for one with
+// a daemon before version 0.12. A TTL of 0 means none.
 func (s *Locks) LeadWithTTL(ctx context.Context, key string, ttl time.Duration, work func(context.Context, *KeyLock) error) error {
 	for {
 		l, err := s.lockKey(ctx, key, keyRequest{LockOptions: LockOptions{TTL: ttl}, isLeader: true})

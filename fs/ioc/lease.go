@@ -11,9 +11,8 @@ const NoGrace time.Duration = -1
 const NoticeGrace = time.Microsecond
 
 // LeaderGrace is the value of Lease.Grace for a leader with a TTL. It is like NoticeGrace, but the
-// next holder waits for the descriptor to be closed until the TTL would have expired, and for at
-// least 3 seconds. The wait is limited to one session TTL. Unlike with a promise to stop, nobody
-// waits after the TTL has expired. Daemons before version 0.12 return EINVAL.
+// next holder waits up to 3 seconds for the descriptor to be closed. Unlike with a promise to stop,
+// nobody waits after the TTL has expired. Daemons before version 0.12 return EINVAL.
 const LeaderGrace time.Duration = -2
 
 // Lease is the argument of CmdLease, which reports how much longer this host may use its locks. The
