@@ -47,36 +47,50 @@ func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
 	}
 }
 
-// changeSlotCount executes a command that sets or removes a directory's number of slots.
+// changeSlotCount executes a command that sets or removes a directory's number of slots, and keeps
+// the record in controldir.FormerSlotsXattr.
 func (f *FS) changeSlotCount(c *lockd.Call, ino uint64, command *statepb.Command) error {
-	if op := command.GetSetXattr(); !op.GetCreate() {
-		newCount, err := strconv.Atoi(string(op.GetValue()))
-		isValid := err == nil && newCount > 0
-		if isValid || command.GetRemoveXattr() != nil {
-			if err := f.recordFormerSlots(c, ino, newCount); err != nil {
+	op := command.GetSetXattr()
+	newCount, _ := strconv.Atoi(string(op.GetValue()))
+	isRemoval := command.GetRemoveXattr() != nil
+
+	isFirstCount := op.GetCreate()
+	if !isFirstCount && (newCount > 0 || isRemoval) {
+		if _, err := f.host.Barrier(c); err != nil { // another host may have just raised the number
+			return err
+		}
+		if dir := f.host.View().Node(ino); dir != nil { // otherwise, the change itself fails
+			isFirstCount = !isRemoval && controldir.SlotCountIn(dir, state.XattrSlots) == 0
+			if err := f.recordFormerSlots(c, dir, newCount); err != nil {
 				return err
 			}
 		}
 	}
-	_, err := f.host.Execute(c, command)
-	return err
-}
 
-// recordFormerSlots records a directory's number of slots if newCount is lower. The record must come
-// first, so that whoever sees the lower number also counts the holders of the removed slots.
-func (f *FS) recordFormerSlots(c *lockd.Call, ino uint64, newCount int) error {
-	if _, err := f.host.Barrier(c); err != nil { // another host may have just raised the number
+	if _, err := f.host.Execute(c, command); err != nil {
 		return err
 	}
-	dir := f.host.View().Node(ino)
-	if dir == nil {
-		return nil // the change itself reports that
+	if isFirstCount {
+		// This fails if there is a record already. Without one, every numbered lock counts, which is safe.
+		start := &statepb.SetXattr{Ino: ino, Name: []byte(controldir.FormerSlotsXattr), Value: op.GetValue(), Create: true}
+		_, _ = f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: start}})
 	}
+	return nil
+}
+
+// recordFormerSlots records a directory's number of slots if newCount is lower, or 0 for a removal.
+// The record must come first, so that whoever sees the lower number also counts the holders of the
+// removed slots.
+func (f *FS) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) error {
 	count := controldir.SlotCountIn(dir, state.XattrSlots)
-	if count <= max(newCount, controldir.SlotCountIn(dir, controldir.FormerSlotsXattr)) {
+	recorded := controldir.SlotCountIn(dir, controldir.FormerSlotsXattr)
+	// Without a record, an older daemon may have lowered the number before, so it must stay unknown.
+	// A removal needs a record anyway, because the next number would start one.
+	staysUnknown := recorded == 0 && newCount > 0
+	if staysUnknown || count <= max(newCount, recorded) {
 		return nil
 	}
-	op := &statepb.SetXattr{Ino: ino, Name: []byte(controldir.FormerSlotsXattr), Value: []byte(strconv.Itoa(count))}
+	op := &statepb.SetXattr{Ino: dir.Ino, Name: []byte(controldir.FormerSlotsXattr), Value: []byte(strconv.Itoa(count))}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
 	return err
 }

@@ -9,18 +9,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// FormerSlotsXattr records the highest number of slots that a directory had before the number was
-// lowered or removed. It is an ordinary attribute, so that older versions can store it.
+// FormerSlotsXattr records a directory's first number of slots, or the highest that it had before
+// the number was lowered or removed. It is an ordinary attribute, so that older versions can store
+// it. It is missing if one of them has set the first number, and the highest is then unknown.
 const FormerSlotsXattr = "user.lockfs-former-slots"
 
 // HighestSlot returns the highest number that a slot in dir has ever had. A file with a higher
 // number is an ordinary lock. The result is "" if dir has no slots, or if the number is unknown.
 func (f *FS) HighestSlot(dir *state.Node) string {
 	count := SlotCountIn(dir, state.XattrSlots)
-	if count == 0 || f.hasHostWithoutFormerSlots() {
+	recorded := SlotCountIn(dir, FormerSlotsXattr)
+	if count == 0 || recorded == 0 || f.hasHostWithoutFormerSlots() {
 		return ""
 	}
-	return strconv.Itoa(max(f.lastConsecutiveFile(dir, count), SlotCountIn(dir, FormerSlotsXattr)))
+	return strconv.Itoa(max(f.lastConsecutiveFile(dir, count), recorded))
 }
 
 // maxUnrecordedSlots limits the work of lastConsecutiveFile.

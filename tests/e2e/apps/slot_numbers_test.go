@@ -54,6 +54,17 @@ func TestRemovedSlotCountsWithoutARecord(t *testing.T) {
 	mustFindOnlySlot(t, caller, false)
 }
 
+// Slots are picked at random and their files are created on demand, so the files have gaps.
+func TestRemovedSlotCountsAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	holder, caller := d.Shell(t), d.Shell(t)
+	// This is what 0.11 leaves after it has lowered the number from 8 to 2.
+	holder.MustRun("$BIN run --slots 2 $M/pool true; setfattr -x user.lockfs-former-slots $M/pool; exec 9<>$M/pool/7")
+	holder.MustRun("setfattr -n user.lockfs.slots -v 1 $M/pool")
+	mustFindOnlySlot(t, caller, false)
+}
+
 // The command is named like the job of a hold, for which it must not be taken.
 func TestSlotHolderCountsAfterTheNumberIsSetAnew(t *testing.T) {
 	t.Parallel()
