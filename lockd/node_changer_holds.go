@@ -93,12 +93,17 @@ func (nc *nodeChanger) keepHoldDirectory(c *Call, ino uint64) error {
 	c.ParkOnce()
 	l := &Lock{rare: &rareFields{isInternal: true}}
 	err := nc.host.Lock(nil, l, Request{Ino: ino, Mode: queue.NL, Wait: nc.cfg.OpTimeout})
-	if err == ErrTimeout {
+	switch err {
+	case nil:
+		defer nc.host.Release(l)
+	case ErrDraining, ErrNoLocks:
+		// Attributes can be changed where no lock is to be had. Only a removal that is already under
+		// way can then miss the change.
+	case ErrTimeout:
 		return ErrNoQuorum
-	} else if err != nil {
+	default:
 		return err
 	}
-	defer nc.host.Release(l)
 
 	op := &statepb.RemoveXattr{Ino: ino, Name: []byte(state.XattrHoldStamp)}
 	command := &statepb.Command{Op: &statepb.Command_RemoveXattr{RemoveXattr: op}}

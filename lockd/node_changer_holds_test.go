@@ -138,3 +138,17 @@ func TestRetriedRemovalOfAHoldDirectoryLosesNoSetup(t *testing.T) {
 		}
 	})
 }
+
+func TestHoldDirectoryCanBeSetUpDuringADrain(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.holdDirectory()
+		l := r.lock(r.make("/busy"), queue.EX, 2)
+		go r.h.Drain(r.ctx(time.Minute))
+		time.Sleep(time.Second)
+
+		if _, err := r.h.Execute(nil, newSetXattrCommand(ino, state.XattrEphemeral, "1")); err != nil {
+			t.Errorf("setting an attribute during a drain: %v", err)
+		}
+		r.h.Release(l)
+	})
+}
