@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -104,6 +105,10 @@ func startClientsOf(t *testing.T, d *harness.Daemon, chosen []language, command 
 	return c
 }
 
+// deadMountLines matches the warning of a client whose mount has been dead for 10 s, and Node.js's
+// hint after it. On a busy machine, any test that kills a daemon can take that long to restart it.
+var deadMountLines = regexp.MustCompile(`(?m)^.*(` + deadMountWarning + `|--trace-warnings).*\n`)
+
 // expect waits until every client has printed as many lines as there are prefixes, and checks that
 // each line begins with its prefix.
 func (c clients) expect(prefixes ...string) {
@@ -111,7 +116,7 @@ func (c clients) expect(prefixes ...string) {
 	for name, log := range c.logs {
 		var text string
 		harness.WaitUntil(c.t, 3*time.Minute, fmt.Sprintf("%s prints %q", name, prefixes), func() (string, bool) {
-			text = readFile(c.t, log)
+			text = deadMountLines.ReplaceAllString(readFile(c.t, log), "")
 			return text, strings.Count(text, "\n") >= len(prefixes)
 		})
 		lines := strings.Split(text, "\n")

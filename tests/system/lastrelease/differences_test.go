@@ -21,4 +21,13 @@ var differences = []difference{
 		file:         "tests/e2e/apps/node/client.mjs",
 		replacements: map[string]string{`deposed: ${signal.reason.message.split(": ").at(-1)}`: `deposed: ${signal.reason.message.split(": ")[1]}`},
 	},
+	{
+		test: "TestDaemonRestart", reason: "a leader prints a warning if its mount stays dead for 10 s",
+		file: "tests/e2e/apps/languages_test.go",
+		replacements: map[string]string{
+			`"strings"`: `"regexp"; "strings"`,
+			`text = readFile(c.t, log)`: `warning := regexp.MustCompile("(?m)^.*(no new mount has appeared|--trace-warnings).*\n")
+			text = warning.ReplaceAllString(readFile(c.t, log), "")`,
+		},
+	},
 }
