@@ -16,6 +16,9 @@ import (
 // slotQueueName is the file whose lock orders the waiters of a semaphore.
 const slotQueueName = ".queue"
 
+// maxSlots is the highest number that state.XattrSlots accepts.
+const maxSlots = 1 << 20
+
 // ensureSlots implements the slots= alias option, for programs that cannot use extended attributes.
 // It sets the number of slots of a directory that has none, and otherwise checks it.
 func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
@@ -85,10 +88,12 @@ func (f *FS) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) err
 	count := controldir.SlotCountIn(dir, state.XattrSlots)
 	recorded := controldir.SlotCountIn(dir, controldir.FormerSlotsXattr)
 	// Without a record, an older daemon may have lowered the number before, so it must stay unknown.
-	// A removal needs a record anyway, because the next number would start one.
 	staysUnknown := recorded == 0 && newCount > 0
 	if staysUnknown || count <= max(newCount, recorded) {
 		return nil
+	}
+	if recorded == 0 { // a removal, after which the next number would start a record that is too low
+		count = maxSlots
 	}
 	op := &statepb.SetXattr{Ino: dir.Ino, Name: []byte(controldir.FormerSlotsXattr), Value: []byte(strconv.Itoa(count))}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})

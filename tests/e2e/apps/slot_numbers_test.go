@@ -63,6 +63,9 @@ func TestRemovedSlotCountsAfterAnUpgrade(t *testing.T) {
 	holder.MustRun("$BIN run --slots 2 $M/pool true; setfattr -x user.lockfs-former-slots $M/pool; exec 9<>$M/pool/7")
 	holder.MustRun("setfattr -n user.lockfs.slots -v 1 $M/pool")
 	mustFindOnlySlot(t, caller, false)
+
+	holder.MustRun("setfattr -x user.lockfs.slots $M/pool; setfattr -n user.lockfs.slots -v 1 $M/pool")
+	mustFindOnlySlot(t, caller, false)
 }
 
 // The command is named like the job of a hold, for which it must not be taken.
