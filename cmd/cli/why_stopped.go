@@ -36,7 +36,7 @@ func (r lockReport) findStoppedHolders(locks []control.Lock) (holders []stoppedH
 		return nil
 	}
 	status, _ := r.mount.Status("why") // on error, no namespace matches
-	if namespace := kill.PIDNamespace(); namespace == "" || namespace != status.Get("pid-namespace") {
+	if namespace := kill.PIDNamespace(); namespace == "" || namespace != status.Get("process-namespace") {
 		return nil
 	}
 

@@ -61,7 +61,7 @@ func (d *daemon) statusFields() []fs.StatusField {
 		{Key: "quarantined", Value: flagValue[d.node.IsQuarantined()]},
 		{Key: "drain", Value: d.o.Drain.String()},
 		{Key: "version", Value: Version}, {Key: "pid", Value: strconv.Itoa(os.Getpid())},
-		{Key: "pid-namespace", Value: pidNamespace()},
+		{Key: "process-namespace", Value: pidNamespace()}, // without "pid", for which scripts search
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},
 		// requests of processes in other PID namespaces
 		{Key: "unseen-requests", Value: number(d.host.OtherNamespaceRequests())},

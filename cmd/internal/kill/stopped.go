@@ -3,6 +3,7 @@ package kill
 import (
 	"os"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -40,7 +41,7 @@ func FindStopped(root *Process) (stopped []StoppedProcess) {
 	return stopped
 }
 
-// PIDNamespace names the PID namespace of the calling process, as in "pid:[4026531836]". It returns
+// PIDNamespace returns the number of the caller's PID namespace, as in "4026531836". It returns
 // "" if /proc is missing, or shows the PIDs of another namespace.
 func PIDNamespace() string {
 	self, err := OpenSelf()
@@ -53,5 +54,5 @@ func PIDNamespace() string {
 		return ""
 	}
 	name, _ := os.Readlink("/proc/self/ns/pid") // "" on error
-	return name
+	return strings.TrimSuffix(strings.TrimPrefix(name, "pid:["), "]")
 }
