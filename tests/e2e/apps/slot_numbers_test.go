@@ -110,3 +110,11 @@ func TestRemovedSlotCountsIfAnOlderHostLowersTheNumber(t *testing.T) {
 		c.Hosts[0].Shell(t).MustExit(1, fmt.Sprintf("%s try $M/pool 1 -", l.client))
 	}
 }
+
+// Scripts search the listing for the word slots, or compare it with a dump.
+func TestRecordOfFormerSlotsIsNotListed(t *testing.T) {
+	t.Parallel()
+	harness.Start(t, "lock").MustRunScript(t, `
+		$BIN run --slots 2 $M/pool true
+		test "$(getfattr --absolute-names --only-values -m slots $M/pool)" = 2`)
+}
