@@ -33,7 +33,9 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		return f.dispatchIoctl(nil, in.Cmd, h, payload, reply)
 	}
 
-	if h != nil {
+	// The holder must hear of a loss immediately, so that notice waits for nothing.
+	reportsLoss := func() bool { return in.Cmd == ioc.CmdNotice && h.isLost(0) }
+	if h != nil && !reportsLoss() {
 		if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
@@ -47,8 +49,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		return st
 	}
 
-	reportsLoss := in.Cmd == ioc.CmdNotice && h.isLost(0) // the holder must hear of it at once
-	if in.Cmd == ioc.CmdRelease || reportsLoss {
+	if in.Cmd == ioc.CmdRelease || reportsLoss() {
 		return fuse.OK
 	}
 	f.awaitKernel(&in.InHeader, cancel)

@@ -84,3 +84,29 @@ func TestProgramThatSeesALossGetsItsNotice(t *testing.T) {
 		}
 	}
 }
+
+// The Go package reads the cause of a loss before it tells the holder, on a goroutine that all of
+// the process's locks share.
+func TestNoticeOfALossDoesNotWaitForACommit(t *testing.T) {
+	r := newRig(t)
+	node := r.makeFile(r.lock, "a")
+	fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
+	h := r.lock.handles.get(fh).(*handle)
+	h.releaseLock()
+	late := lateListener{Listener: h, lost: make(chan struct{}), gate: make(chan struct{})}
+	close(late.gate)
+	h.lock.Listener = late
+	if err := r.host.Lock(nil, &h.lock, lockd.Request{Ino: h.ino, Mode: queue.EX, TTL: time.Millisecond}); err != nil {
+		t.Fatal(err)
+	}
+	<-late.lost
+	finishCommit := r.lock.hostMounts.pendingOps.Start(h.ino)
+	defer finishCommit()
+
+	interrupt := make(chan struct{})
+	close(interrupt) // makes a wait fail instead of hanging
+	in := fuse.IoctlIn{InHeader: header(node, 0), Fh: fh, Cmd: ioc.CmdNotice}
+	if st := r.lock.Ioctl(interrupt, &in, make([]byte, ioc.TextSize), new(fuse.IoctlOut), make([]byte, ioc.TextSize)); st != fuse.OK {
+		t.Errorf("the request for the notice of a loss: %v", st)
+	}
+}
