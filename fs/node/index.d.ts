@@ -220,8 +220,8 @@ export class Locks {
 	 * the lock's signal aborts, on a loss or when the daemon shuts down. The process then campaigns
 	 * again, also through a partition or a daemon restart, and calls `work` when it is elected.
 	 * With a `ttl`, a leader that stops calling `renew` is replaced, and nobody waits for it then.
-	 * If it goes on renewing for 2 s after `options.signal` has aborted, `renew` rejects with a
-	 * LostError. If `work` passes that on, `lead` rejects with the signal's reason.
+	 * After `options.signal` has aborted, `renew` works until 2 s after its next call, and then rejects
+	 * with a LostError. If `work` passes that on, `lead` rejects with the signal's reason.
 	 */
 	lead<T>(key: Key, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	lead<T>(key: Key, options: LeadOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;

@@ -92,7 +92,7 @@ class Lock:
 
         The lock then lasts for `ttl` seconds from now, by default those of its request. Call this
         from the loop that does the work, because a thread of its own would outlive a hang. It also
-        raises LostError for a leader that goes on renewing for 2 s after its `stop` is set.
+        raises LostError for a leader whose `stop` is set, from 2 s after its next renewal.
         """
         Renewal(self._claim, self._path, ttl).run()
 
