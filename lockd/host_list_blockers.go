@@ -31,7 +31,7 @@ func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []notice.ProcessIdenti
 	if r := h.waitReportOf(&l.entry); r != nil {
 		inherits = listProcesses(InheritedLocks(v, r))
 		if l.entry.IsStopped() {
-			blockedBy = reportedBlockers(v, r, 0) // the gate goes by the reports
+			blockedBy = h.reportedBlockers(v, r, 0) // the gate goes by the reports
 		}
 	}
 	if len(blockedBy) > 0 {
@@ -80,7 +80,7 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []notice.ProcessId
 	if r := h.waitReportOf(t); r != nil {
 		w.FirstIndex = r.FirstIndex
 	}
-	list = reportedBlockers(v, w, h.session.id())
+	list = h.reportedBlockers(v, w, h.session.id())
 
 	for x := range v.HostLocks(at) {
 		if x.Mode == queue.None || len(list) >= maxBlockers {
@@ -99,11 +99,13 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []notice.ProcessId
 
 // reportedBlockers returns the processes that block the waiting request w. It considers orphan
 // locks, reported locks and earlier requests. Processes in the given session are omitted, so that a
-// host can list its own processes from its table instead.
-func reportedBlockers(v *state.View, w *state.Report, except uint64) (list []notice.ProcessIdentity) {
+// host can list its own processes from its table instead. So are the requests of a session that
+// this host has lost, because it has queued them again.
+func (h *Host) reportedBlockers(v *state.View, w *state.Report, except uint64) (list []notice.ProcessIdentity) {
 	looks := 0
 	for l := range BlockersOf(v, w) {
-		if l.Session != except && !slices.Contains(list, l.Party) {
+		isStale := l.IsWait && h.hasLostSession(v, l.Session)
+		if l.Session != except && !isStale && !slices.Contains(list, l.Party) {
 			list = append(list, l.Party)
 		}
 		looks++

@@ -23,6 +23,7 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 		isWanted := withHeld || r.IsWait()
 		switch {
 		case !isWanted || !isOfOtherHost(v, r, own):
+		case r.IsWait() && h.hasLostSession(v, r.Session): // the table has the request, if it still waits
 		case r.IsWait():
 			waits = append(waits, r)
 		default:
@@ -43,7 +44,7 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 		info.Place = i + 1
 		info.turn = r.Turn()
 		info.findBlockers = func() (blockedBy, inherits []notice.ProcessIdentity) {
-			return reportedBlockers(v, r, 0), listProcesses(InheritedLocks(v, r))
+			return h.reportedBlockers(v, r, 0), listProcesses(InheritedLocks(v, r))
 		}
 		infos = append(infos, info)
 	}
@@ -67,8 +68,19 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 		info.Wanted = r.Mode
 	} else {
 		info.Mode = r.Mode
+		info.IsLost = r.Flags&queue.Persistent == 0 && h.hasLostSession(v, r.Session)
 	}
 	return info
+}
+
+// hasLostSession reports whether id is a session that this daemon has given up, but that v still
+// has. Without a quorum, such a session and its reports stay in the state for the whole outage.
+func (h *Host) hasLostSession(v *state.View, id uint64) bool {
+	if id == h.Session() {
+		return false
+	}
+	s, exists := v.Session(id)
+	return exists && s.Host == h.cfg.Name && instanceOf(s.Nonce) == h.InstanceID()
 }
 
 // pseudoPIDOfReport returns the pseudo-PID in a report, or 0 if the report has a real PID. A

@@ -20,7 +20,7 @@ type LockInfo struct {
 	Mode    queue.Mode // granted mode, or None
 	Wanted  queue.Mode // requested mode, or None
 	Convert bool       // the request is a conversion
-	IsLost  bool       // kept only until its holder has stopped; known only for local locks
+	IsLost  bool       // kept only until its holder has stopped; known only on its own host
 	Flags   queue.Flags
 	PID     uint32 // the thread that requested it
 	Tgid    uint32 // its process; 0 if that has exited
