@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -52,7 +53,7 @@ func runHelp(help *cobra.Command, args []string) error {
 	page, ok := manual.Find(topic)
 	if !ok {
 		matches := manual.Search(term)
-		return reportWithMatches(help, unknownTopicError(help.Root(), topic, matches), matches)
+		return reportWithMatches(help, unknownTopicError(help.Root(), topic, matches), term, matches)
 	}
 	name := strings.TrimSpace(anchor + " " + strings.Join(args[1:], " "))
 	if name == "" {
@@ -61,7 +62,7 @@ func runHelp(help *cobra.Command, args []string) error {
 	section, ok := page.FindSection(name)
 	if !ok {
 		// The first word of a phrase such as "fencing token" can happen to name a page.
-		return reportWithMatches(help, unknownSectionError(page, name), manual.Search(term))
+		return reportWithMatches(help, unknownSectionError(page, name), term, manual.Search(term))
 	}
 	return printPaged(help.OutOrStdout(), section.Text())
 }
@@ -71,13 +72,13 @@ const maxMatches = 6
 
 // reportWithMatches prints an error, followed by the best matches in the manual. It keeps the
 // error's exit code, because scripts use help to test whether a command exists.
-func reportWithMatches(help *cobra.Command, err error, matches []manual.Match) error {
+func reportWithMatches(help *cobra.Command, err error, term string, matches []manual.Match) error {
 	if len(matches) == 0 {
 		return err
 	}
 	w := help.ErrOrStderr()
 	code := exit.Report(w, err)
-	fmt.Fprintln(w, "The manual mentions it in:")
+	fmt.Fprintf(w, "The manual mentions %q in:\n", term)
 	for _, match := range matches[:min(len(matches), maxMatches)] {
 		fmt.Fprintln(w, "  lockfs help", match.Place)
 	}
@@ -98,16 +99,25 @@ func listTopics() string {
 }
 
 // unknownTopicError returns the error for a help argument that matches neither a command nor a
-// manual page. It suggests a similar name, unless a heading shows that the word is no typo.
+// manual page. It suggests a similar name, unless a heading shows that the word is no typo. If
+// the manual has matches, they are the answer, so the error has only advice, or no message at all.
 func unknownTopicError(root *cobra.Command, word string, matches []manual.Match) error {
-	advice := "lockfs help lists the topics"
+	advice := ""
 	isInHeading := len(matches) > 0 && matches[0].IsInHeading()
 	if instead := adviceFor(word); instead != "" {
 		advice = instead
 	} else if similar := suggestTopic(root, word); similar != "" && !isInHeading {
 		advice = "did you mean " + similar + "?"
 	}
-	return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}
+
+	switch {
+	case len(matches) == 0:
+		advice = cmp.Or(advice, "lockfs help lists the topics")
+		return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}
+	case advice != "":
+		return &exit.Error{Op: "help", Path: word, What: advice, Code: exit.Usage}
+	}
+	return exit.Status(exit.Usage)
 }
 
 func unknownSectionError(page manual.Page, name string) error {
