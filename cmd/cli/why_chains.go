@@ -137,7 +137,7 @@ func (p *chainPrinter) printHolderWaits() {
 			}
 			p.printLine(0, "%s waits for %s on %s%s", who, l.ModeText(), output.Printable(l.Path), heldSince(p.now, l))
 			p.printLockDelay(l)
-			p.printChains(l, l.BlockedBy(), 1)
+			p.printHoldersAndQueue(l, 1)
 		}
 	}
 }
@@ -146,6 +146,31 @@ func (p *chainPrinter) printLockDelay(request control.Lock) {
 	if at := request.Fields.Get("lock-delay"); at != "" {
 		p.printLine(0, "  %s is in a lock delay after the failure of a host", output.Printable(at))
 	}
+}
+
+// printHoldersAndQueue prints what blocks a request for another resource than the report's. If
+// several requests are ahead of it, it only counts them, because a queue can have any length.
+func (p *chainPrinter) printHoldersAndQueue(request control.Lock, level int) {
+	blockers := request.BlockedBy()
+	ahead := p.waits.countConflictsAhead(request)
+	if ahead <= 1 {
+		p.printChains(request, blockers, level)
+		return
+	}
+
+	var holders []string
+	for _, by := range blockers {
+		if len(p.conflicts.heldBy(processName(by), request)) > 0 {
+			holders = append(holders, by)
+		}
+	}
+	if len(holders) > 0 {
+		p.printChains(request, holders, level)
+	} else if len(blockers) > 0 {
+		// A reader can wait only because a writer does. That writer's chain leads to the holders.
+		p.printChains(request, blockers[:1], level)
+	}
+	p.printLine(level, "blocked by %d requests ahead of it in the queue", ahead)
 }
 
 // printChains prints the processes that block a request, at the given indentation level. If a
@@ -157,6 +182,9 @@ func (p *chainPrinter) printChains(request control.Lock, blockers []string, leve
 		p.inTheWay.add(held[:min(len(held), 1)])
 		waits := p.relevantWaits(name, request, held)
 		line := "blocked by " + output.Printable(by) + p.describeLocksElsewhere(request, held)
+		if !p.holders[name] { // the report describes its own holders
+			line += p.describeHold(held)
+		}
 		hasNewWait := slices.ContainsFunc(waits, func(l control.Lock) bool { return !p.followed[keyOf(l)] })
 		if len(waits) > 0 && !hasNewWait {
 			line += ", which waits as shown above"
@@ -178,7 +206,7 @@ func (p *chainPrinter) printWaits(waits []control.Lock, level int) {
 		p.printLine(level, "%s waits for %s on %s%s", l.HolderName(), l.ModeText(), output.Printable(l.Path), heldSince(p.now, l))
 		if !p.explained[key] {
 			p.explained[key] = true
-			p.printChains(l, l.BlockedBy(), level+1)
+			p.printHoldersAndQueue(l, level+1)
 		}
 	}
 }
@@ -219,6 +247,16 @@ func (p *chainPrinter) describeLocksElsewhere(request control.Lock, held []contr
 		text += fmt.Sprintf(", and %d more", len(held)-1)
 	}
 	return " (" + text + ")"
+}
+
+// describeHold describes a blocker's hold, if it has one. The process that placed it has exited.
+func (p *chainPrinter) describeHold(held []control.Lock) string {
+	for _, l := range held {
+		if text := l.DescribeHold(p.now); text != "" {
+			return "; " + output.Printable(l.Path) + " " + text
+		}
+	}
+	return ""
 }
 
 func (p *chainPrinter) printLine(level int, format string, args ...any) {

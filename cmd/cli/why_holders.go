@@ -33,11 +33,18 @@ type waitIndex struct {
 	byProcess map[string][]control.Lock
 	// byAncestor has the requests of its other descendants.
 	byAncestor map[string][]control.Lock
+	// byPath has the queue of each file.
+	byPath map[string][]control.Lock
 }
 
 func newWaitIndex(requests []control.Lock) waitIndex {
-	index := waitIndex{byProcess: map[string][]control.Lock{}, byAncestor: map[string][]control.Lock{}}
+	index := waitIndex{
+		byProcess:  map[string][]control.Lock{},
+		byAncestor: map[string][]control.Lock{},
+		byPath:     map[string][]control.Lock{},
+	}
 	for _, l := range requests {
+		index.byPath[l.Path] = append(index.byPath[l.Path], l)
 		names := []string{l.HolderName()}
 		index.byProcess[l.HolderName()] = append(index.byProcess[l.HolderName()], l)
 		addFrom := func(field string, waits map[string][]control.Lock) {
@@ -65,6 +72,20 @@ func (index waitIndex) waitsDelaying(held control.Lock) (waits []control.Lock) {
 		waits = append(waits, index.byAncestor[held.HolderName()]...)
 	}
 	return waits
+}
+
+// countConflictsAhead counts the earlier requests in a request's queue that conflict with it. It
+// returns 0 for a byte range, because areCompatible does not compare ranges.
+func (index waitIndex) countConflictsAhead(request control.Lock) (count int) {
+	if request.Range != "" {
+		return 0
+	}
+	for _, l := range index.byPath[request.Path] {
+		if l.QueuePosition < request.QueuePosition && !areCompatible(request, l) {
+			count++
+		}
+	}
+	return count
 }
 
 // isCommandWrapper reports whether the holder is `lockfs run` or flock(1). These keep their lock
