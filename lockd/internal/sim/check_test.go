@@ -312,8 +312,12 @@ func (k *lock) ownerHoldsAt(ino uint64) bool {
 }
 
 // isQuiet reports whether there are no locks, waiters or pending commands, and all old sessions
-// have ended.
+// have ended and released their locks.
 func (s *sim) isQuiet() bool {
+	if s.raft.view.HasDeferredWork() {
+		return false
+	}
+
 	sessions := 0
 	for range s.raft.view.Sessions() {
 		sessions++
