@@ -152,8 +152,8 @@ func (p *chainPrinter) printLockDelay(request control.Lock) {
 // several requests are ahead of it, it only counts them, because a queue can have any length.
 func (p *chainPrinter) printHoldersAndQueue(request control.Lock, level int) {
 	blockers := request.BlockedBy()
-	ahead := p.waits.countConflictsAhead(request)
-	if ahead <= 1 {
+	ahead := p.waits.conflictsAhead(request)
+	if len(ahead) <= 1 {
 		p.printChains(request, blockers, level)
 		return
 	}
@@ -166,11 +166,12 @@ func (p *chainPrinter) printHoldersAndQueue(request control.Lock, level int) {
 	}
 	if len(holders) > 0 {
 		p.printChains(request, holders, level)
-	} else if len(blockers) > 0 {
-		// A reader can wait only because a writer does. That writer's chain leads to the holders.
-		p.printChains(request, blockers[:1], level)
+	} else {
+		// A reader can wait only because writers do. The first one's chain leads to the holders.
+		first := slices.MinFunc(ahead, func(a, b control.Lock) int { return a.QueuePosition - b.QueuePosition })
+		p.printChains(request, []string{first.HolderName()}, level)
 	}
-	p.printLine(level, "blocked by %d requests ahead of it in the queue", ahead)
+	p.printLine(level, "blocked by %d requests ahead of it in the queue", len(ahead))
 }
 
 // printChains prints the processes that block a request, at the given indentation level. If a

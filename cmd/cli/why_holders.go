@@ -74,18 +74,18 @@ func (index waitIndex) waitsDelaying(held control.Lock) (waits []control.Lock) {
 	return waits
 }
 
-// countConflictsAhead counts the earlier requests in a request's queue that conflict with it. It
-// returns 0 for a byte range, because areCompatible does not compare ranges.
-func (index waitIndex) countConflictsAhead(request control.Lock) (count int) {
+// conflictsAhead returns the earlier requests in a request's queue that conflict with it. It
+// returns none for a byte range, because areCompatible does not compare ranges.
+func (index waitIndex) conflictsAhead(request control.Lock) (ahead []control.Lock) {
 	if request.Range != "" {
-		return 0
+		return nil
 	}
 	for _, l := range index.byPath[request.Path] {
 		if l.QueuePosition < request.QueuePosition && !areCompatible(request, l) {
-			count++
+			ahead = append(ahead, l)
 		}
 	}
-	return count
+	return ahead
 }
 
 // isCommandWrapper reports whether the holder is `lockfs run` or flock(1). These keep their lock
