@@ -13,8 +13,9 @@ func (m *model) campaignAgain(term *block) bool {
 	return m.lockKey(term.actor, term.step)
 }
 
-// resign ends a leader's campaign. The function is told, may still set a value, finds that it cannot
-// renew, and returns. The languages differ in whether lead then reports the cancellation.
+// resign ends a leader's campaign. The function is told, may still set a value, tries to renew, and
+// returns. That renewal fails in Go and Java, and succeeds in Python and Node.js, which refuse only
+// later ones. The languages also differ in whether lead then reports the cancellation.
 func (m *model) resign(a *actor, s step) bool {
 	b := a.innermostBlock()
 	if b.isLost() || b.step.Invalidate {

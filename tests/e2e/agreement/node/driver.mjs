@@ -63,8 +63,8 @@ async function resign(lock, campaign, { ttl }, { value }) {
 	if (!lock.signal.aborted) await once(lock.signal, "abort");
 	if (value) await lock.setValue(value);
 	if (ttl) {
-		await lock.renew();
-		throw new WorkError();
+		// lead would hide a LostError.
+		await lock.renew(3_600_000).catch(() => Promise.reject(new WorkError()));
 	}
 }
 

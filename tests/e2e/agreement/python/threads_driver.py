@@ -108,8 +108,10 @@ class Actor(common.BaseActor):
         if "value" in step:
             lock.set_value(step["value"].encode())
         if "ttl" in campaign:
-            lock.renew()
-            raise common.WorkError
+            try:
+                lock.renew(3600)
+            except lockfs.LostError as error:  # lead would hide it
+                raise common.WorkError from error
 
 
 class Scenario(common.BaseScenario):
