@@ -109,6 +109,10 @@ func (m *model) processNameOf(l *lock) string {
 	return m.setup.processName(m.setup.processOf(l.block.actor.number))
 }
 
+func (m *model) hostOf(l *lock) int {
+	return m.setup.processes[m.setup.processOf(l.block.actor.number)].host
+}
+
 // listedHolders leaves out NL locks, as a status does.
 func (m *model) listedHolders(f *file) []*lock {
 	return slices.DeleteFunc(m.holdersOf(f), func(l *lock) bool { return l.mode == queue.NL })

@@ -136,6 +136,29 @@ func (l *lock) isLaterKeyOfSet() bool { return l.block.locks[0] != l && !l.isHel
 // lost" if the daemon is slow to confirm it (packages.md, "Modes and conversions").
 func (m *model) checkAbandonment(l *lock) { m.rejectIf(!l.request.Covers(l.mode)) }
 
+// checkWithdrawal is for a request that gives up. One that it has held up on its own host "can keep
+// waiting" if a later request from another host is waiting too (below rule 4).
+func (m *model) checkWithdrawal(withdrawn *lock) {
+	for _, l := range m.findLocks((*lock).isWaiting) {
+		wasHeldUp := m.hostOf(l) == m.hostOf(withdrawn) && m.isEarlier(withdrawn, l) && len(m.holdersInTheWay(l)) == 0
+		isLater := func(rival *lock) bool { return m.isEarlier(l, rival) }
+		m.rejectIf(wasHeldUp && slices.ContainsFunc(m.rivalsOnOtherHosts(l), isLater))
+	}
+}
+
+// mayWaitAtGate reports whether a request is behind another host's. Its blocking notices "can be
+// delayed until then" (below rule 4).
+func (m *model) mayWaitAtGate(l *lock) bool {
+	return slices.ContainsFunc(m.rivalsOnOtherHosts(l), func(rival *lock) bool { return m.isEarlier(rival, l) })
+}
+
+// rivalsOnOtherHosts returns the waiting requests of other hosts that conflict with l's.
+func (m *model) rivalsOnOtherHosts(l *lock) []*lock {
+	return m.findLocks(func(other *lock) bool {
+		return other.isWaiting() && m.hostOf(other) != m.hostOf(l) && conflicts(l, other, other.request)
+	})
+}
+
 // checkLosses is for the locks that are revoked or expire together.
 func (m *model) checkLosses(holders []*lock) {
 	// Each lock ends by itself, when its holder has been told or its TTL is over (packages.md,
@@ -143,6 +166,11 @@ func (m *model) checkLosses(holders []*lock) {
 	m.rejectIf(len(holders) > 1 && len(m.findLocks((*lock).isWaiting)) > 0)
 
 	for i, l := range holders {
+		// By rule 2, the process's request for the directory may pass those that wait for the lost key.
+		isOfProcess := func(other *lock) bool { return m.processNameOf(other) == m.processNameOf(l) }
+		mayPassKey := l.isKey() && slices.ContainsFunc(m.waitersFor(directoryName), isOfProcess)
+		m.rejectIf(mayPassKey && len(m.waitersFor(l.name)) > 0)
+
 		// A loss cancels an `async with` block, but "a plain `with` block keeps running" (applications.md,
 		// "Handle errors"). So the languages differ on purpose if the block is waiting for another lock.
 		a := l.block.actor

@@ -328,6 +328,7 @@ func (m *model) endWait(l *lock) {
 
 // refuse fails an actor's call. A conversion keeps its old mode, and a set gives back its keys.
 func (m *model) refuse(a *actor, outcomes ...string) {
+	m.checkWithdrawal(a.waiting)
 	if l := a.waiting; slices.Contains(a.blocks, l.block) {
 		m.endWait(l)
 	} else {
@@ -360,10 +361,10 @@ func (m *model) noteWanted(c certainty) {
 		}
 		for _, holder := range m.findLocks((*lock).isHeld) {
 			switch {
-			case slices.Contains(m.holdersInTheWay(waiter), holder):
+			case slices.Contains(m.holdersInTheWay(waiter), holder) && !m.mayWaitAtGate(waiter):
 				holder.wanted = max(holder.wanted, c)
 			case conflicts(waiter, holder, holder.mode):
-				// The request has yet to pass the directory, or is searching for a free slot.
+				// The request has yet to pass the gate or the directory, or is searching for a free slot.
 				holder.wanted = max(holder.wanted, maybe)
 			case waiter.name == directoryName && holder.isKey() && conflicts(waiter, holder, holder.request):
 				// A waiting conversion can already have its intent. Only a mount reports that.
