@@ -201,12 +201,20 @@ reboot_host() {
 	crash 3 lvmlockd
 	crash 1 daemon
 	crash 1 lvmlockd
+	change_boot_id
 	start_daemon 1
 	boot 1
 	lvm 1 vgchange --lockstart
 	lvm 2 lvchange -aey vg/a
 	lvm 2 lvchange -an vg/a
 	is_locked 2 vg/b
+}
+
+# change_boot_id makes the next daemon act as after a real reboot. It cannot tell this machine from
+# a clone, so it leaves its earlier session to expire, and is ready before its locks are orphans.
+change_boot_id() {
+	cat /proc/sys/kernel/random/uuid >"$dir/boot_id"
+	mount --bind "$dir/boot_id" /proc/sys/kernel/random/boot_id
 }
 
 # revoke_lock frees the volume of host 3, which is down, as the recipe says.
