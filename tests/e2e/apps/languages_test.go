@@ -105,9 +105,17 @@ func startClientsOf(t *testing.T, d *harness.Daemon, chosen []language, command 
 	return c
 }
 
-// deadMountLines matches the warning of a client whose mount has been dead for 10 s, and Node.js's
-// hint after it. On a busy machine, any test that kills a daemon can take that long to restart it.
-var deadMountLines = regexp.MustCompile(`(?m)^.*(` + deadMountWarning + `|--trace-warnings).*\n`)
+// deadMountLines matches the warning of a client whose mount has been dead for 10 s, with the lines
+// that a runtime adds to it. On a busy machine, any test that kills a daemon can take that long to
+// restart it.
+var deadMountLines = regexp.MustCompile(
+	`(?m)^(` + javaLogHeading + `)?.*` + deadMountWarning + `.*\n(` + nodeHint + `|` + bunStack + `)?`)
+
+const (
+	javaLogHeading = `.* io\.github\.lockfs\..*\n`
+	nodeHint       = `.*--trace-warnings.*\n`
+	bunStack       = `( +at .*\n)+\n?`
+)
 
 // expect waits until every client has printed as many lines as there are prefixes, and checks that
 // each line begins with its prefix.
