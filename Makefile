@@ -14,7 +14,6 @@ FUZZTIME   ?= $(call scaled,60)s
 HISTORIES  ?= $(call scaled,1800)s
 OLDER      ?= $(call scaled,300)s
 SEARCH     ?= $(call scaled,1200)s
-RELEASES   ?=
 SUITE      ?=
 SEEDS      ?= $(call scaled,20000)
 SCENARIOS  ?= $(call scaled,1000000)
@@ -35,12 +34,16 @@ SEED := $(shell shuf -i 2-2000000000 -n 1)
 endif
 LONG_TEST = LOCKFS_TEST_LONG=1 LOCKFS_TEST_SEED=$(SEED) $(GO) test -count=1 -timeout 0
 
+# Without cgo, the binary is static like a release's, so it also runs in any container. The tests use
+# the same setting, and therefore share the compiled packages with it.
+export CGO_ENABLED := 0
+
 .DEFAULT_GOAL := build
 
 ## Getting started
 
 .PHONY: build
-build: ## build the binary, build/lockfs
+build: ## build the static binary, build/lockfs
 	$(GO) build -buildvcs=auto -o build/lockfs ./cmd/lockfs # names its commit, also where GOFLAGS says no
 
 .PHONY: install
@@ -94,7 +97,7 @@ proto: ## regenerate the .pb.go files; installs the generators (protoc as root)
 
 .PHONY: race
 race: ## run the race detector with all rounds, including the simulations
-	$(LONG_TEST) -race ./lockd/... ./fs/... ./cluster/... ./cmd/...
+	CGO_ENABLED=1 $(LONG_TEST) -race ./lockd/... ./fs/... ./cluster/... ./cmd/...
 
 .PHONY: clean
 clean: ## remove build output
@@ -161,11 +164,9 @@ kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kerne
 	@tests/system/kernels/run.sh
 
 .PHONY: test-releases
-test-releases: export LOCKFS_TEST_RELEASES = $(RELEASES)
-test-releases: ## run the mixed-version tests, manuals and examples of RELEASES (all), not only the last, and compare generated programs with those since 0.8 for SEARCH (20m); needs root
-	$(LONG_TEST) -tags oldreleases -run . ./tests/support/released
-	$(LONG_TEST) -tags oldreleases -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
-	$(LONG_TEST) -tags oldreleases -run . ./tests/e2e/upgrade
+test-releases: ## run the mixed-version tests and the last release's manual and examples, and compare generated programs with it for SEARCH (20m); needs root
+	$(LONG_TEST) -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
+	$(LONG_TEST) -run . ./tests/e2e/upgrade
 	$(LONG_TEST) -v -run . ./tests/e2e/compatibility -search-time $(SEARCH)
 
 .PHONY: test-last-release
@@ -189,7 +190,7 @@ test-workers: ## cycle 200 transient hosts through 20 names; each must get a loc
 	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/e2e/cluster
 
 .PHONY: test-keys
-test-keys: ## check that KEYS (1000000) keys in an ephemeral directory leave no files or memory behind; needs root
+test-keys: ## check that KEYS (1000000) keys leave no files or memory behind, even if their holders are killed; needs root
 	LOCKFS_KEYS=$(KEYS) $(GO) test -count=1 -timeout 0 -v -run TestKeysLeaveNothingBehind ./tests/e2e/limits
 
 .PHONY: test-servers

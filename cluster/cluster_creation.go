@@ -95,12 +95,13 @@ func errCreatedElsewhere(host string) error {
 }
 
 // createCluster creates a cluster on a host that is waiting to join one. It returns an error if a
-// cluster may already exist, or if another host is creating one.
-func (cr *creator) createCluster() error {
+// cluster may already exist, or if another host is creating one. With ignoreSilence, a host that does
+// not respond counts as one without a cluster.
+func (cr *creator) createCluster(ignoreSilence bool) error {
 	if id := cr.config.ClusterID; id != "" {
 		return fmt.Errorf("the cluster-id setting says that this host belongs to the cluster %s; to create another one, remove that setting", id)
 	}
-	if err := cr.checkNoCluster(); err != nil {
+	if err := cr.checkNoCluster(ignoreSilence); err != nil {
 		return err
 	}
 
@@ -120,7 +121,7 @@ func (cr *creator) createCluster() error {
 		return err
 	}
 
-	err = cr.claimCreation(cluster)
+	err = cr.claimCreation(cluster, ignoreSilence)
 
 	// Check again under the mutex: a claim from a host with a smaller ID may have been accepted
 	// while ours were in flight.
@@ -142,8 +143,8 @@ func (cr *creator) createCluster() error {
 }
 
 // claimCreation tells all other live hosts that this host intends to create the cluster, and
-// returns an error if any of them objects. Unreachable hosts are ignored.
-func (cr *creator) claimCreation(cluster string) error {
+// returns an error if any of them objects.
+func (cr *creator) claimCreation(cluster string, ignoreSilence bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/3)
 	defer cancel()
 	req := cr.roster.admitRequest()
@@ -154,7 +155,7 @@ func (cr *creator) claimCreation(cluster string) error {
 	errs := make([]error, len(others))
 	for i, m := range others {
 		if m.State == gossip.Alive && raftadapter.CheckAddress(m.Address) == nil {
-			requests.Go(func() { errs[i] = cr.claimCreationFrom(ctx, m, req) })
+			requests.Go(func() { errs[i] = cr.claimCreationFrom(ctx, m, req, ignoreSilence) })
 		}
 	}
 
@@ -162,11 +163,14 @@ func (cr *creator) claimCreation(cluster string) error {
 	return cmp.Or(errs...)
 }
 
-func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *clusterpb.AdmitRequest) error {
+func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *clusterpb.AdmitRequest, ignoreSilence bool) error {
 	c, err := cr.roster.port.Connect(ctx, m.Address)
-	if err != nil {
+	if err != nil && ignoreSilence {
 		cr.log.Debug("cannot ask a host whether it is creating a cluster", "at", m.Address, "err", err)
 		return nil
+	}
+	if err != nil {
+		return errSilentHost(fmt.Errorf("host %s cannot be asked: %w", printable(m.Name), err))
 	}
 	defer c.Close()
 
@@ -202,10 +206,11 @@ func (cr *creator) bootstrapLog() error {
 // handleInitRequest serves a pending `lockfs init` request (storage.RequestInit), if there is one:
 // it creates a cluster and replies with the result.
 func (cr *creator) handleInitRequest() {
-	if !cr.data.InitRequested() {
+	options, isRequested := cr.data.PendingInit()
+	if !isRequested {
 		return
 	}
-	err := cr.createCluster()
+	err := cr.createCluster(options.AllowSecondCluster)
 	if err != nil {
 		cr.log.Warn("cannot create a cluster", "err", err)
 	}
@@ -217,7 +222,7 @@ func (cr *creator) handleInitRequest() {
 // checkNoCluster returns an error if a cluster may already exist. That is the case if gossip has
 // found a cluster, which this host will then join. It is also the case if a host that might be in a
 // cluster could not be queried.
-func (cr *creator) checkNoCluster() error {
+func (cr *creator) checkNoCluster(ignoreSilence bool) error {
 	var unasked error
 	if cr.roster.gossip != nil {
 		// If some machines are down, both the current round of join attempts and the next one have
@@ -242,10 +247,15 @@ func (cr *creator) checkNoCluster() error {
 	if text := cr.roster.joinError(); text != "" {
 		return errors.New("a cluster may exist already: " + text)
 	}
-	if unasked != nil {
-		return fmt.Errorf("a cluster may exist already: %w", unasked)
+	if unasked != nil && !ignoreSilence {
+		return errSilentHost(unasked)
 	}
 	return nil
+}
+
+func errSilentHost(reason error) error {
+	return fmt.Errorf("a cluster may exist already: %w; start the daemon on all hosts of --join, and open the firewalls between them; "+
+		"if you are sure that none of them has a cluster, pass --%s on one host only", reason, AllowSecondClusterFlag)
 }
 
 func errClusterExists(m gossip.Member) error {

@@ -91,6 +91,9 @@ type Config struct {
 	// host. It is ignored if Handover is set, because a reloaded daemon inherits the original
 	// flags.
 	Reset bool
+	// AllowSecondCluster lets the host create a cluster, or keep one that it has created, despite
+	// evidence of another one (second_cluster.go). The data directory remembers the decision.
+	AllowSecondCluster bool
 	// Handover, if not nil, is the state from the previous daemon process during a reload. Open
 	// then waits for that process to release the data directory.
 	Handover *Handover

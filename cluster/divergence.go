@@ -61,7 +61,7 @@ func (n *Node) stopAsDiverged(cause error) {
 }
 
 // maxReadPause limits the retries of checkLeaderHasApplied, which gives up when its exponential
-// backoff reaches this value. A limit is needed because older versions of lockfs never respond.
+// backoff reaches this value.
 const maxReadPause = 10 * time.Second
 
 // checkLeaderHasApplied stops this host if the leader lacks entries that this host has applied.
@@ -112,7 +112,6 @@ func (r *replica) markSnapshot() {
 func (r *replica) markStop() {
 	var l raft.Log
 	switch {
-	case r.Err() != nil:
 	case !r.data.IsLogOnDisk():
 		r.markSnapshot()
 	case r.data.Log.GetLog(r.committed.Load(), &l) == nil:

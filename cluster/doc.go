@@ -25,10 +25,11 @@
 //	                                                           own_description.go, join_errors.go
 //	relayState         this host's relay and followers         relay_state.go
 //	placement          whether this host needs a relay         relay_placement.go
+//	probation          keeps a second cluster from starting    second_cluster.go, former_cluster.go
 //
 //	elector            starts elections                        election.go, election_refusals.go
 //	leadershipManager  starts, ends and transfers leadership   leadership.go, witness.go,
-//	                                                           leadership_transfer.go,
+//	                                                           leadership_transfer.go, leadership_mtu.go,
 //	                                                           full_leader.go, unreached_leader.go
 //	stateArbiter       stops this host if its state is wrong   state_arbitration.go
 //	stateComparer      detects that two hosts' states differ   state_comparison.go, checkpoints.go
@@ -55,6 +56,7 @@
 //	stop if this host has diverged   divergence.go
 //	stop if the cluster is replaced  retirement.go
 //	keep a clone out of Raft         moved_voter.go
+//	refuse too old a version         oldest_version.go
 //	serve RPCs from other hosts      rpc_service.go
 //	describe the cluster             status.go, host_list.go, majority_contact.go
 //	save a snapshot for a backup     operator_snapshot.go
@@ -100,7 +102,7 @@
 // Raft elects the leader, but the voters make sure that the election starts promptly and succeeds:
 // they first agree that the leader is gone, and on which of them has the longest log. A leader that
 // shuts down transfers leadership first. A leader whose disk hangs stops sending heartbeats, so
-// that the other voters replace it.
+// that the other voters replace it. One whose full packets vanish tells another voter to take over.
 //
 // # A full disk
 //

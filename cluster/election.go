@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // When its machine or network fails, a leader disappears without warning. Raft alone would be slow
@@ -36,6 +37,13 @@ import (
 //
 // An election is lost once too many voters have refused (election_refusals.go). The next one starts
 // immediately, in a new term in which every voter can vote again.
+//
+// The candidate stores its vote before it asks for others, and each voter stores its vote before it
+// responds. On slow disks that takes seconds, and a second election would void the first. So a host
+// that is storing a vote, or collecting votes, says that it is busy when it is polled, and does not
+// count toward the majority. The same goes for one that is still storing the old leader's last
+// entries, because it would refuse a candidate without them. If there is a majority without a busy
+// host, that host still gets the time that the others' own disks would need for an election.
 //
 // The timeouts for other hosts and for the local raft are fractions of Config.leaderTimeout.
 
@@ -83,7 +91,7 @@ func (e *elector) watchLeader() {
 	// The second is when this host last started an election.
 	var missing, started time.Time
 	var oldLeader raft.ServerID
-	pause := time.Duration(0) // delay after an undecided election, which slow disks may hold up
+	pause := time.Duration(0) // delay after an undecided election
 	retry := time.Duration(0) // delay after an election that is known to be lost
 	for {
 		select {
@@ -93,6 +101,10 @@ func (e *elector) watchLeader() {
 		case <-next.C:
 		}
 
+		if missed, _ := e.isLeaderMissing(); missed && e.mayCampaign() {
+			// A write in progress may yet lengthen the log, or grant a vote.
+			e.replica.raft.AwaitIdle()
+		}
 		missed, again := e.isLeaderMissing()
 		if !slices.Contains(e.roster.voters(), raft.ServerID(e.id())) {
 			again = 4 * e.config.leaderTimeout
@@ -132,34 +144,49 @@ func (e *elector) watchLeader() {
 			missing = time.Now()
 		}
 
-		if isStillMissing, _ := e.isLeaderMissing(); !isStillMissing {
+		if isStillMissing, _ := e.isLeaderMissing(); !isStillMissing || e.replica.raft.IsVoting() {
 			continue
 		}
-		// If another voter is the better candidate, give it one leaderTimeout to win first.
-		if !isCandidate && time.Since(missing) < e.config.leaderTimeout {
+		// If another voter is the better candidate, give it the time to win first.
+		if left := e.electionTime() - time.Since(missing); !isCandidate && left > 0 {
+			next.Reset(min(left, again))
 			continue
 		}
 
-		e.startElection(oldLeader)
+		if !e.startElection(oldLeader) {
+			continue
+		}
 		if pause > 0 {
 			retry = min(max(2*retry, minElectionBackoff), e.config.leaderTimeout)
 		}
 		started = time.Now()
-		pause = max(2*pause, e.config.leaderTimeout)
+		pause = max(2*pause, e.electionTime())
 	}
+}
+
+// electionTime returns how long an election may take if all disks are as fast as this host's.
+func (e *elector) electionTime() time.Duration {
+	const syncs = 2 * storage.StoreSyncs // the candidate's vote, and then the voters'
+	return e.config.leaderTimeout + syncs*e.replica.raft.SyncTime()
 }
 
 // mayCampaign reports whether this host may start an election. A host that cannot write or read its
 // log leaves elections to the other voters for a while. Otherwise it would repeatedly win, hit the
-// same failure and step down.
+// same failure and step down. So does a leader that has stepped aside (leadership_mtu.go).
 func (e *elector) mayCampaign() bool {
 	voters := e.roster.voters()
 	isVoter := slices.Contains(voters, raft.ServerID(e.id()))
 	if !isVoter || e.IsMoveUnconfirmed() || e.Err() != nil {
 		return false
 	}
-	return len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout)
+	isUnfit := e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout) ||
+		e.replica.raft.HasSteppedAside(asideFactor*e.electionTime())
+	return len(voters) == 1 || !isUnfit
 }
+
+// asideFactor is how long a host refrains from campaigning after it has stepped aside, in multiples
+// of electionTime. That lets the others miss it, and hold two elections.
+const asideFactor = 3
 
 // failedLogFactor is how long a host refrains from campaigning after a failed log append, in
 // multiples of Config.leaderTimeout.
@@ -216,12 +243,13 @@ func (c candidate) outranks(o candidate) bool {
 
 // pollVoters asks the other voters whether they too have lost contact with the leader. It reports
 // whether the voters without a leader form a majority, and whether this host is the best candidate
-// among them. The poll also prompts any better candidate to consider starting an election.
+// among them while no other election is in progress. The poll also prompts any better candidate to
+// consider starting an election.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
 	self := candidate{e.id(), e.replica.logEnd()}
 	voters := e.roster.voters()
 	oldLeader := e.replica.leader().ID
-	answers := make(chan *candidate, len(voters))
+	answers := make(chan pollAnswer, len(voters))
 	asked := 0
 	missing := 1
 	needed := len(voters)/2 + 1
@@ -240,11 +268,13 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	var late <-chan time.Time
 	for ; asked > 0; asked-- {
 		select {
-		case c := <-answers:
-			if c == nil {
+		case a := <-answers:
+			if a.isBusy || (a.missesLeader && a.outranks(self)) {
+				isCandidate = false
+			}
+			if !a.missesLeader {
 				continue
 			}
-			isCandidate = isCandidate && !c.outranks(self)
 			missing++
 			if missing == needed {
 				late = time.After(stragglerTime)
@@ -256,26 +286,32 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	return missing >= needed, isCandidate
 }
 
+// pollAnswer is a voter's response to a poll. It is zero if the voter did not respond.
+type pollAnswer struct {
+	candidate
+	missesLeader bool
+	isBusy       bool
+}
+
 // pollVoter asks one voter whether it has lost contact with the leader, and tells it where this
-// host's log ends. If the voter has lost contact, pollVoter returns it as a candidate. It returns
-// nil if the voter still has contact or does not respond.
-func (e *elector) pollVoter(id string, end logEnd) *candidate {
-	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
+// host's log ends.
+func (e *elector) pollVoter(id string, end logEnd) pollAnswer {
+	ctx, cancel := wire.WithStepTimeout(context.Background(), e.config.leaderTimeout/2)
 	defer cancel()
 	c, err := e.roster.connect(ctx, id)
 	if err != nil {
 		e.unresponsive.set(id, true)
-		return nil
+		return pollAnswer{}
 	}
 	defer c.Close()
 	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{
 		LastTerm: end.term, LastIndex: end.index, Address: e.roster.book.Own,
 	})
 	e.unresponsive.set(id, err != nil)
-	if err != nil || !a.Missed {
-		return nil
+	if err != nil {
+		return pollAnswer{}
 	}
-	return &candidate{id, logEnd{a.LastTerm, a.LastIndex}}
+	return pollAnswer{candidate{id, logEnd{a.LastTerm, a.LastIndex}}, a.Missed, a.StoringVote}
 }
 
 // handlePoll tells another voter whether this host has also lost contact with the leader. It
@@ -299,6 +335,9 @@ func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) 
 		e.roster.book.NoteAddress(from.Host, req.Address)
 	}
 
+	if e.replica.raft.IsVoting() || (missed && e.replica.raft.IsAppending()) {
+		return &clusterpb.VacantAnswer{StoringVote: true}, nil
+	}
 	if !e.mayCampaign() {
 		return &clusterpb.VacantAnswer{Missed: missed}, nil
 	}
@@ -309,13 +348,14 @@ func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) 
 	return &clusterpb.VacantAnswer{Missed: missed, LastTerm: self.term, LastIndex: self.index}, nil
 }
 
-// startElection makes this host a candidate immediately.
-func (e *elector) startElection(oldLeader raft.ServerID) {
+// startElection makes this host a candidate immediately, and waits until it has asked for votes.
+// It returns false if raft is too busy.
+func (e *elector) startElection(oldLeader raft.ServerID) (hasStarted bool) {
 	voters := e.roster.voters()
 	if len(voters) > 1 {
 		e.log.Info("there is no leader: this host starts an election")
 	}
-	e.replica.raft.StartElection(e.config.leaderTimeout/4, func(term uint64) { e.refusals.start(term, voters, oldLeader) })
+	return e.replica.raft.StartElection(e.config.leaderTimeout/4, func(term uint64) { e.refusals.start(term, voters, oldLeader) })
 }
 
 // handleVoteResponse is called with the result of each vote request. It wakes watchLeader as soon

@@ -23,8 +23,8 @@ var (
 	// ErrDiverged means that the host's state differs from the cluster's, for example because it has
 	// applied entries that the cluster has lost.
 	ErrDiverged = errors.New("diverged")
-	// ErrReplaced means that a cluster restored from a snapshot has replaced the host's cluster. It
-	// also matches ErrRemoved.
+	// ErrReplaced means that a cluster restored from a snapshot has replaced the host's cluster, or
+	// that the host has created a cluster by accident. It also matches ErrRemoved.
 	ErrReplaced = fmt.Errorf("replaced and %w", ErrRemoved)
 
 	// ErrNoAddress means that this machine does not have the configured address, or that a name

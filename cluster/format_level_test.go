@@ -48,7 +48,7 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 	if format := c.Identity().Format; format != state.FirstLevel {
 		t.Errorf("a host that waits to join a cluster has a data directory of format %d", format)
 	}
-	must(t, storage.RequestInit(c.config.Dir))
+	must(t, storage.RequestInit(c.config.Dir, storage.InitOptions{AllowSecondCluster: true}))
 	c.ready().hasLevel(state.NewestLevel)
 }
 

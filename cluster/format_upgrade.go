@@ -73,7 +73,7 @@ func (u *upgrader) queryFormatLevel(ctx context.Context) FormatLevel {
 			if id == u.id() {
 				p = HostProgram{h.Name, u.config.Version, state.NewestLevel, time.Since(u.startTime).Seconds()}
 			} else if st, err := u.roster.fetchStatus(ctx, id); err == nil {
-				p.Version, p.Reads = printable(st.Version), max(st.Reads, state.FirstLevel)
+				p.Version, p.Reads = printable(st.Version), st.Reads
 				p.Running = time.Duration(st.Running).Seconds()
 			} else {
 				u.log.Debug("a member does not report its version", "host", h.Name, "err", err)

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -20,25 +22,53 @@ type hostCaller struct {
 	idleClients idleClients
 }
 
-// callHost connects to the named host and calls the given function with an RPC client. RPCs tend to
-// come in bursts, for example one per revoked lock, so the connection is kept briefly for reuse.
-func (hc *hostCaller) callHost(ctx context.Context, name string, call func(clusterpb.ClusterClient) error) (err error) {
+// A hostCall makes an RPC with the given context and client.
+type hostCall func(context.Context, clusterpb.ClusterClient) error
+
+// callHost connects to the named host and makes a call. RPCs tend to come in bursts, for example one
+// per revoked lock, so the connection is kept briefly for reuse.
+//
+// The time until ctx's deadline is how long the host may stay silent. A distant host gets that time
+// for each round trip, so that it is not mistaken for a failed one.
+func (hc *hostCaller) callHost(ctx context.Context, name string, call hostCall) (err error) {
 	h, listed := hc.replica.view().HostByName(name)
 	if !listed {
 		return fmt.Errorf("host %s is not on the list of hosts", name)
 	}
+	ctx, cancel := applyDeadlineToSteps(ctx)
+	defer cancel()
+
 	c := hc.idleClients.take(h.ID)
 	if c == nil {
 		if c, err = hc.roster.connect(ctx, h.ID); err != nil {
 			return err
 		}
 	}
-	if err := call(clusterpb.NewClusterClient(c)); err != nil {
+	if err := call(ctx, clusterpb.NewClusterClient(c)); err != nil {
 		_ = c.Close() // the call's error is more informative
-		return err
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	hc.idleClients.keep(c)
 	return nil
+}
+
+// applyDeadlineToSteps turns the deadline of a context into a timeout for each round trip (see
+// wire.WithStepTimeout). Canceling the parent still cancels the result.
+func applyDeadlineToSteps(parent context.Context) (context.Context, context.CancelFunc) {
+	deadline, hasDeadline := parent.Deadline()
+	if !hasDeadline || parent.Err() != nil {
+		return context.WithCancel(parent)
+	}
+	ctx, cancel := wire.WithStepTimeout(context.WithoutCancel(parent), time.Until(deadline))
+	stop := context.AfterFunc(parent, func() {
+		if errors.Is(parent.Err(), context.Canceled) {
+			cancel()
+		}
+	})
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // idleClientTime is how long a connection is kept for reuse after a call.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -16,9 +17,9 @@ func TestCallsToHostShareConnectionUntilItBreaks(t *testing.T) {
 	a.are("a:voter b:voter")
 	const calls = 20
 	ports := make(map[string]bool)
-	call := func(c clusterpb.ClusterClient) error {
+	call := func(ctx context.Context, c clusterpb.ClusterClient) error {
 		var p peer.Peer
-		_, err := c.Status(testContext(t), &clusterpb.StatusRequest{}, grpc.Peer(&p))
+		_, err := c.Status(ctx, &clusterpb.StatusRequest{}, grpc.Peer(&p))
 		if err == nil {
 			ports[p.LocalAddr.String()] = true
 		}

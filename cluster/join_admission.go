@@ -55,7 +55,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if err := m.raiseNewCluster(); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
-	if e := m.checkReadableLevel(req); e != nil {
+	if e := m.checkVersion(req); e != nil {
 		return refuse(e)
 	}
 
@@ -68,6 +68,10 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	// the new host keep retrying.
 	if g := m.roster.gossip; g != nil && g.IsCopy() && req.Host != m.id() {
 		return refuse(refusal(clusterpb.ErrorKind_NAME_TAKEN, "several hosts still have copies of one data directory; run lockfs join --reset on all but one of them"))
+	}
+	// An admitted host would grant locks.
+	if !m.probation.isOver() && req.Host != m.id() {
+		return refuse(replication.EncodeError(fmt.Errorf("%w: the new cluster is still making sure that no other one runs", replication.ErrNoLeader)))
 	}
 	if e := m.checkAdmissible(ctx, req); e != nil {
 		return refuse(e)
@@ -120,21 +124,6 @@ func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	l := m.replica.leader()
 	a.Leader, a.LeaderHost = string(l.Address), string(l.ID)
 	return a
-}
-
-// checkReadableLevel returns an error if the requesting host's version does not support the
-// cluster's format level.
-func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.Error {
-	level, reads := m.replica.view().Level(), max(req.Reads, state.FirstLevel)
-	switch {
-	case req.Commands != state.FirstLevel:
-		return refusal(clusterpb.ErrorKind_VERSION, "its version of lockfs (%s) writes commands of version %d, which the cluster's version (%s) "+
-			"does not know: install that version on it", req.Version, req.Commands, m.config.Version)
-	case reads < level:
-		return refusal(clusterpb.ErrorKind_VERSION, "its version of lockfs (%s) reads format level %d only, and the cluster has level %d: "+
-			"install the cluster's version (%s) on it", req.Version, reads, level, m.config.Version)
-	}
-	return nil
 }
 
 // checkAdmissible returns an error if the requesting host was removed or its name is taken. If the

@@ -90,7 +90,7 @@ func TestOlderVersionIsNotAdmitted(t *testing.T) {
 	a := g.host("a").start().ready()
 	w := g.host("a", a).start()
 	r := w.roster.admitRequest()
-	r.Name, r.Reads = "w", 0 // like a version that supports only the first level
+	r.Name, r.Reads = "w", state.FirstLevel // like a version that supports only the first level
 	answer, err := w.client(a).Admit(testContext(t), r)
 	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_VERSION || !strings.Contains(answer.Error.Text, "version") {
 		t.Fatalf("Admit = %v, %v; want a VERSION refusal", answer, err)
@@ -261,7 +261,7 @@ func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	must(t, a.data.KeepLogInMemory())
 	a.crash()
 	a.start()
-	must(t, storage.RequestInit(a.config.Dir))
+	must(t, storage.RequestInit(a.config.Dir, storage.InitOptions{AllowSecondCluster: true}))
 	a.ready().openSession()
 	a.crash()
 	a.start().ready()

@@ -139,6 +139,13 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	}
 
 	cluster, targets := an.admissionTargets()
+	if cluster != "" { // this host is new, and must not become a voter only to stop
+		if err := an.roster.checkGossipedVersions(ctx, cluster); err != nil {
+			an.fail(err)
+			return false
+		}
+	}
+
 	// Never contact our own address. It can be among the targets if a former host had that address,
 	// or if this host has just been elected and does not know that yet.
 	asked := map[string]bool{an.roster.book.Own: true}

@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // A Peer holds the addresses of a cluster member.
@@ -72,11 +73,18 @@ func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []P
 	}
 
 	var alive, gossipAddresses []string
+	var hosts []state.Host
 	for _, h := range members.Hosts {
+		if h.Host != id {
+			hosts = append(hosts, state.Host{ID: h.Host, Name: h.Name, Address: h.Address, Version: h.Version})
+		}
 		isEligible := h.State == string(StateAlive) && h.Host != id && !h.Transient
 		if isEligible && len(alive) < maxTargets {
 			alive = append(alive, h.Address)
 		}
+	}
+	if err := checkRunningVersions(ctx, port, hosts); err != nil {
+		return err
 	}
 	for _, p := range peers {
 		if slices.Contains(alive, p.Address) {

@@ -52,7 +52,7 @@ func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest)
 // isRunningAt reports whether a daemon with the given host ID responds at the given address and
 // advertises that address as its own.
 func isRunningAt(ctx context.Context, port *wire.Port, id, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
+	ctx, cancel := wire.WithStepTimeout(ctx, oldAddressTimeout)
 	defer cancel()
 	conn, err := port.Connect(ctx, address)
 	if err != nil {
@@ -63,8 +63,8 @@ func isRunningAt(ctx context.Context, port *wire.Port, id, address string) bool 
 	return err == nil && conn.Peer().Host == id && st.Address == address
 }
 
-// oldAddressTimeout limits how long to wait for a response from the old address of a host that has
-// moved. Usually nothing responds there.
+// oldAddressTimeout limits how long to wait for each response from the old address of a host that
+// has moved. Usually nothing responds there.
 const oldAddressTimeout = time.Second
 
 // A cloneDetector watches this host's previous session while the host waits for that session to

@@ -112,12 +112,15 @@ func (n *Node) WrongCluster() string {
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
 const joinCheckTimeout = 4 * time.Second
 
-// AwaitRightCluster blocks while this host appears to be in the wrong cluster (see WrongCluster).
-// It must not be called before Start.
+// AwaitRightCluster blocks while this host appears to be in the wrong cluster (see WrongCluster),
+// or its new cluster may be a second one (see Probation). It must not be called before Start.
 //
 // At startup, it first waits for gossip to check the hosts in Config.Join. That wait ends no later
 // than joinCheckTimeout after the node started.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
+	if err := n.probation.await(ctx); err != nil {
+		return err
+	}
 	if n.roster.gossip == nil {
 		return nil
 	}

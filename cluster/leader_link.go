@@ -32,6 +32,11 @@ const (
 	linkWarnAfter = 3 * time.Second // how long attempts must fail before a warning is logged
 
 	firstCatchUpPause = 30 * time.Millisecond // see catchUp
+
+	// linkAckTimeout is how long the link's packets may go unacknowledged before this host opens a
+	// new link. A firewall that has forgotten a connection drops its packets silently, while it lets
+	// new connections through. The renewals on the old link must be repeated before the lease ends.
+	linkAckTimeout = 2 * time.Second
 )
 
 // uplink maintains this host's link, the stream that carries its entries and session renewals to
@@ -207,6 +212,7 @@ func (u *uplink) newStreamContext(parent context.Context) (context.Context, cont
 // the background, it waits for this host to apply the log up to the given index, checks that it has
 // not diverged, and marks it as caught up.
 func (u *uplink) forwardEntries(upstream *wire.Client, stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
+	upstream.SetAckTimeout(linkAckTimeout)
 	ctx, cancel := context.WithCancel(stream.Context())
 	var checks sync.WaitGroup
 	checks.Go(func() {

@@ -46,8 +46,9 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
 
+	link := watchLink(stream, s.wakeups.linkSilent)
 	accepted := &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()}
-	return s.replica.serveFollower(ctx, stream, l.done, accepted, replication.FollowerStreamConfig{
+	return s.replica.serveFollower(ctx, link, l.done, accepted, replication.FollowerStreamConfig{
 		Propose: s.proposeForwarded, IsFull: func() bool { return s.space.check() != nil },
 		Read: func(term uint64, done replication.ReadDone) {
 			s.replica.confirmRead(l, raftadapter.ReadRequester{ID: raft.ServerID(from.Host), Term: term}, done)

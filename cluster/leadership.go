@@ -100,12 +100,14 @@ func (k *leadershipManager) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()
 
-	var barrier chan error // result of the barrier that precedes a new leadership
-	var term uint64        // read before the barrier; if it is still current, so is the barrier
+	var barrier chan error       // result of the barrier that precedes a new leadership
+	var term uint64              // read before the barrier; if it is still current, so is the barrier
+	var stalled <-chan time.Time // nil unless there is a barrier
 	for {
 		select {
 		case leads := <-k.leaderCh:
 			barrier = nil
+			stalled = nil
 			if !leads {
 				signal(k.wakeups.checkLeader)
 				k.stopLeading()
@@ -114,8 +116,14 @@ func (k *leadershipManager) watchLeadership() {
 			b := make(chan error, 1)
 			barrier, term = b, k.replica.raft.CurrentTerm()
 			k.goroutines.Go(func() { b <- k.replica.raft.Await(k.replica.raft.Barrier(0)) })
+			stalled = time.After(barrierStall)
+		case <-stalled:
+			stalled = time.After(barrierStall)
+			stalledTerm := term
+			k.goroutines.Go(func() { k.testFullPackets(stalledTerm) })
 		case err := <-barrier:
 			barrier = nil
+			stalled = nil
 			if err == nil { // the barrier fails only if raft steps down
 				k.startLeading(term)
 			}
@@ -138,6 +146,7 @@ func (k *leadershipManager) startLeading(term uint64) {
 	k.replica.leadership.set(l)
 
 	k.goroutines.Go(func() { k.yieldIfUnreachable(l) })
+	k.goroutines.Go(func() { k.yieldIfPacketsVanish(l) })
 	if k.config.Witness {
 		k.goroutines.Go(func() { k.yieldAsWitness(l) })
 	} else {

@@ -13,7 +13,7 @@ import (
 
 // ConfirmLock asks another host whether one of its processes holds the lock l.
 func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (held bool, err error) {
-	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
+	err = n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		a, err := c.ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
 		held = a.GetHeld()
 		return err

@@ -8,20 +8,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
-	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
 // History fetches the lock history of another host.
 func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
 	var x *clusterpb.HistoryAnswer
-	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+	err = n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		x, err = c.History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
 		return err
 	})
-	if status.Code(err) == codes.Unimplemented {
-		err = lockd.ErrOlderVersion
-	}
 	if err != nil {
 		return a, err
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
@@ -16,7 +15,7 @@ import (
 // ListHolders asks another host which of its processes hold a resource.
 func (n *Node) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
 	var answer *clusterpb.ListHoldersAnswer
-	err := n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.ListHolders(ctx, &clusterpb.ListHoldersRequest{Ino: ino})
 		return err
 	})
@@ -55,13 +54,10 @@ func (s *service) ListHolders(ctx context.Context, req *clusterpb.ListHoldersReq
 // FindWriter asks another host for its PW or EX lock on a resource. It returns nil if there is none.
 func (n *Node) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
 	var answer *clusterpb.FindWriterAnswer
-	err := n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriter(ctx, &clusterpb.FindWriterRequest{Ino: q.Ino, Session: q.Session, Index: q.Index})
 		return err
 	})
-	if status.Code(err) == codes.Unimplemented {
-		err = lockd.ErrOlderVersion
-	}
 	if err != nil || answer.Writer == nil {
 		return nil, err
 	}
@@ -88,13 +84,10 @@ func (s *service) FindWriter(ctx context.Context, req *clusterpb.FindWriterReque
 // FindWriters asks another host for its writers of many files.
 func (n *Node) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
 	var answer *clusterpb.FindWritersAnswer
-	err := n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriters(ctx, &clusterpb.FindWritersRequest{Inos: q.Inos, Session: q.Session, Index: q.Index})
 		return err
 	})
-	if status.Code(err) == codes.Unimplemented {
-		return nil, lockd.ErrOlderVersion
-	}
 	if err != nil {
 		return nil, err
 	}

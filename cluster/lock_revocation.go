@@ -3,9 +3,6 @@ package cluster
 import (
 	"context"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -14,7 +11,7 @@ import (
 // RevokeLock revokes a lock held by a process on another host, and reports whether the process held
 // it.
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
-	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
+	err = n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
 			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.PseudoPID,
 			RangeOwner: r.RangeOwner, Reason: r.Reason, ReportId: r.ReportID,
@@ -22,9 +19,6 @@ func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) 
 		held = a.GetHeld()
 		return err
 	})
-	if status.Code(err) == codes.Unimplemented {
-		err = lockd.ErrOlderVersion
-	}
 	return held, err
 }
 

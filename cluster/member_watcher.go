@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -85,10 +84,10 @@ func (w *memberWatcher) watchMembers() {
 		w.updatePeers(others)
 		w.placement.saveRoots()
 		w.dropRemovedHosts()
+		w.warnOfOldHosts(others)
 		fullDisks.report(others)
 		slowDisks.report(others)
 		w.roster.isAnyDiskSlow.Store(len(slowDisks.reported) > 0)
-		w.replica.expirer.SetLateRenewers(slices.ContainsFunc(others, isLateRenewer))
 
 		l, _ := w.replica.leadership.get()
 		if l == nil {
@@ -107,16 +106,6 @@ func (w *memberWatcher) watchMembers() {
 			review.Reset(reviewPeriod)
 		}
 	}
-}
-
-// isLateRenewer reports whether a member is running, with a version before 0.12. See
-// replication.SessionExpirer.SetLateRenewers.
-func isLateRenewer(m gossip.Member) bool {
-	var minor int
-	if _, err := fmt.Sscanf(m.Version, "0.%d", &minor); err != nil {
-		return false
-	}
-	return minor < 12 && m.State == gossip.Alive
 }
 
 // maxPeers limits how many addresses of other hosts this host saves for its next start. It applies

@@ -30,6 +30,7 @@ type membership struct {
 	replica           *replica
 	roster            *roster
 	placement         *placement
+	probation         *probation
 	leadershipManager *leadershipManager
 	forwardStreams    *streamSet
 

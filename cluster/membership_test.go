@@ -69,7 +69,7 @@ func threeWaiting(t *testing.T) (all []*gossiper) {
 func TestSameConfigurationEverywhereAndInit(t *testing.T) {
 	all := threeWaiting(t)
 	b := all[1]
-	must(t, storage.RequestInit(b.config.Dir))
+	must(t, storage.RequestInit(b.config.Dir, storage.InitOptions{}))
 	for _, h := range all {
 		h.ready()
 	}
@@ -91,7 +91,7 @@ func TestInitEverywhere(t *testing.T) {
 	answers := make(chan error, len(all))
 	for _, h := range all {
 		dir := h.config.Dir
-		go func() { answers <- storage.RequestInit(dir) }()
+		go func() { answers <- storage.RequestInit(dir, storage.InitOptions{}) }()
 	}
 	founded := 0
 	for range all {
@@ -118,7 +118,7 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 	fixture.Eventually(t, "it knows of the cluster", func() bool {
 		return slices.ContainsFunc(taken.roster.otherHosts(), func(m gossip.Member) bool { return m.Cluster != "" })
 	})
-	if err := storage.RequestInit(taken.config.Dir); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
+	if err := storage.RequestInit(taken.config.Dir, storage.InitOptions{}); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
 		t.Errorf("RequestInit = %v, want an error that a cluster already exists", err)
 	}
 	if id := taken.Identity(); id.Cluster != "" {
@@ -134,7 +134,7 @@ func TestInitRefusesIfTheOtherHostsDoNotResolve(t *testing.T) {
 		return nil, errors.New("the DNS server is down")
 	}}
 	a.start()
-	if err := storage.RequestInit(a.config.Dir); err == nil || !strings.Contains(err.Error(), "cannot be resolved") {
+	if err := storage.RequestInit(a.config.Dir, storage.InitOptions{}); err == nil || !strings.Contains(err.Error(), "cannot be resolved") {
 		t.Errorf("RequestInit = %v, want an error that a name cannot be resolved", err)
 	}
 }
@@ -143,7 +143,10 @@ func TestInitBeforeTheOtherHostsHaveNames(t *testing.T) {
 	a := newGossipers(t).host("a")
 	a.config.Join = []string{a.config.Gossip, "malformed..name:7421"} // is not found, without a DNS query
 	a.start()
-	must(t, storage.RequestInit(a.config.Dir))
+	if err := storage.RequestInit(a.config.Dir, storage.InitOptions{}); err == nil || !strings.Contains(err.Error(), "cannot be resolved") {
+		t.Errorf("RequestInit = %v, want an error that a name cannot be resolved", err)
+	}
+	must(t, storage.RequestInit(a.config.Dir, storage.InitOptions{AllowSecondCluster: true}))
 	a.ready()
 }
 
@@ -153,11 +156,11 @@ func TestInitBlamesDNSIfOnlyTheClusterCanFindThisHost(t *testing.T) {
 	a.config.Join = []string{"malformed..name:7421"}
 	a.start()
 	b := g.host("b", a).start()
-	must(t, storage.RequestInit(b.config.Dir))
+	must(t, storage.RequestInit(b.config.Dir, storage.InitOptions{}))
 
 	var err error
 	fixture.Eventually(t, "a hears of the cluster", func() bool {
-		err = storage.RequestInit(a.config.Dir)
+		err = storage.RequestInit(a.config.Dir, storage.InitOptions{})
 		return err != nil && strings.Contains(err.Error(), "a cluster already exists")
 	})
 	if !strings.Contains(err.Error(), "cannot be resolved") {
@@ -167,14 +170,14 @@ func TestInitBlamesDNSIfOnlyTheClusterCanFindThisHost(t *testing.T) {
 
 func TestInitWithoutWaitingDaemon(t *testing.T) {
 	dir := t.TempDir()
-	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon has used this directory") {
+	if err := storage.RequestInit(dir, storage.InitOptions{}); err == nil || !strings.Contains(err.Error(), "no daemon has used this directory") {
 		t.Errorf("RequestInit = %v, want an error that no daemon has used the directory", err)
 	}
 	g := newGossipers(t)
 	a := g.host("a").start()
 	dir = a.config.Dir
 	a.stop()
-	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon is running") {
+	if err := storage.RequestInit(dir, storage.InitOptions{}); err == nil || !strings.Contains(err.Error(), "no daemon is running") {
 		t.Errorf("RequestInit = %v, want an error that no daemon is running", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "init")); err == nil {

@@ -55,8 +55,14 @@ func open(c Config) (_ *Node, err error) {
 	defer undo(func() error { dir.Release(); return nil })
 	c.Dir = dir.Path
 
-	if !dir.IsNew() && !c.Reset {
+	keepsData := !dir.IsNew() && !c.Reset
+	isFormerClusterRunning := false
+	if keepsData {
 		if err := cmp.Or(checkNotDiverged(c.Dir), c.checkStage(&dir.Contents.Identity)); err != nil {
+			return nil, err
+		}
+		isFormerClusterRunning, err = c.checkFormerCluster(&dir.Contents.Identity)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -71,6 +77,11 @@ func open(c Config) (_ *Node, err error) {
 		return nil, portError{err}
 	}
 	defer undo(listener.Close)
+	if keepsData {
+		if err := c.checkNotFormerMember(&dir.Contents.Identity, listener.advertise.String()); err != nil {
+			return nil, err
+		}
+	}
 	g, err := c.listenGossip(listener)
 	if err != nil {
 		return nil, portError{err}
@@ -90,14 +101,21 @@ func open(c Config) (_ *Node, err error) {
 		}
 	}
 	if dir.IsNew() {
-		if err := dir.Create(c.newIdentity()); err != nil {
+		if err := dir.Create(c.newIdentity(listener.ip.IsLoopback())); err != nil {
 			return nil, err
 		}
 		if c.memberOf == "" && !c.awaitsCluster() {
 			c.Logger.Info("created a single-host cluster; to share locks with other hosts, see lockfs help cluster")
 		}
 	}
-	return openNode(c, dir, listener, g)
+
+	n, err := openNode(c, dir, listener, g)
+	if err != nil {
+		return nil, err
+	}
+	n.probation.address = listener.advertise.String()
+	n.probation.hasSeenOld = isFormerClusterRunning
+	return n, nil
 }
 
 // openNode opens the files in the locked data directory, and creates the Node.
@@ -118,7 +136,16 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	if err != nil {
 		return nil, err
 	}
-	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Name = storage.HostName(c.Name, id.Name) }); err != nil {
+	err = n.data.UpdateIdentity(func(id *storage.Identity) {
+		id.Name = storage.HostName(c.Name, id.Name)
+		if c.AllowSecondCluster {
+			id.IsUnconfirmed = false
+			id.AwaitsCallers = false
+			id.ClaimedBy = ""
+			id.FormerCluster = nil
+		}
+	})
+	if err != nil {
 		return nil, err
 	}
 
@@ -144,13 +171,15 @@ func (n *Node) SaveMounts(record []byte) error {
 
 // newIdentity returns the identity for a new data directory: either the sole member of a new
 // cluster, or a host that is waiting to join one.
-func (c Config) newIdentity() storage.Identity {
+func (c Config) newIdentity(isLoopback bool) storage.Identity {
 	id := storage.NewIdentity(storage.HostName(c.Name, ""))
 	switch {
 	case c.memberOf != "":
 		id.Cluster, id.Joined = c.memberOf, true
 	case !c.awaitsCluster():
 		id.SetNewCluster(storage.NewID())
+		id.IsUnconfirmed = true
+		id.AwaitsCallers = !isLoopback // a standalone host starts without delay
 	}
 	return id
 }
@@ -170,7 +199,7 @@ func (c Config) checkStage(id *storage.Identity) error {
 	case c.Handover != nil: // CheckReload has done the rest; failing now would lose all locks
 		return nil
 	}
-	return c.checkClusterID(id.Cluster)
+	return cmp.Or(c.checkNotClaimed(id), c.checkClusterID(id.Cluster))
 }
 
 // checkClusterID returns an error if Config.ClusterID names a cluster other than this host's. The

@@ -35,7 +35,7 @@ func (n *Node) startRaft() error {
 		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout,
 		Logger: n.libraryLogger("transport"), HangTime: hangFactor * n.config.leaderTimeout,
 		StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
-		Mark: n.data.AppliedMark(), OnContradiction: n.stopAsDiverged, Deschedule: n.config.deschedule,
+		Mark: n.data.MarkAtStart(), OnContradiction: n.stopAsDiverged, Deschedule: n.config.deschedule,
 	})
 	r.trans.OnVoteResponse = n.elector.handleVoteResponse
 

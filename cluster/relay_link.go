@@ -140,21 +140,17 @@ type relayLink struct {
 // why the link ended.
 func (l *relayLink) run(to *clusterpb.Peer) error {
 	u := l.uplink
-	ctx, cancel := context.WithCancelCause(context.Background())
-	l.idleTimer = time.AfterFunc(u.config.leaderTimeout, func() { cancel(relay.ErrUnresponsive) })
-	defer l.idleTimer.Stop()
-	defer cancel(nil)
-
-	addresses := u.roster.book.Addresses(to.Host)
-	if !slices.Contains(addresses, to.Address) {
-		addresses = append(addresses, to.Address)
-	}
-	// ctx is not tied to the node's lifetime, because closing the node closes the connection.
-	c, err := u.roster.port.ConnectHost(ctx, to.Host, addresses...)
+	c, err := l.connect(to)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
+	// ctx is not tied to the node's lifetime, because closing the node closes the connection.
+	ctx, cancel := context.WithCancelCause(context.Background())
+	l.idleTimer = time.AfterFunc(u.config.leaderTimeout, func() { cancel(relay.ErrUnresponsive) })
+	defer l.idleTimer.Stop()
+	defer cancel(nil)
 
 	l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: u.replica.relayedLog.Committed()})
 	if err != nil {
@@ -162,7 +158,7 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 	}
 	first, err := l.receive()
 	if err != nil {
-		return err
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	if first.Route == nil {
 		l.referral = first.Referral
@@ -175,6 +171,18 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 	cancel(l.follow(first))
 	sender.Wait()
 	return context.Cause(ctx)
+}
+
+// connect connects to a possible relay, which gets the leader timeout for each round trip.
+func (l *relayLink) connect(to *clusterpb.Peer) (*wire.Client, error) {
+	u := l.uplink
+	addresses := u.roster.book.Addresses(to.Host)
+	if !slices.Contains(addresses, to.Address) {
+		addresses = append(addresses, to.Address)
+	}
+	ctx, cancel := wire.WithStepTimeout(context.Background(), u.config.leaderTimeout)
+	defer cancel()
+	return u.roster.port.ConnectHost(ctx, to.Host, addresses...)
 }
 
 // receive returns the relay's next message. If none arrives within the leader timeout, the

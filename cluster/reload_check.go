@@ -7,7 +7,10 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
@@ -18,7 +21,8 @@ import (
 // RunningHost describes the running daemon that a reload is about to replace.
 type RunningHost struct {
 	ID      string
-	Cluster string // empty if unknown
+	Version string
+	Cluster string
 	Secrets string // see Config.Secrets
 }
 
@@ -36,6 +40,10 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 	}
 
 	if err := c.checkDirectoryForReload(view); err != nil {
+		return err
+	}
+
+	if err := c.checkDiskSpeed(id, running.Version, view); err != nil {
 		return err
 	}
 
@@ -82,6 +90,9 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 		return err
 	}
 	defer port.Close()
+	if err := c.checkVersionsForReload(ctx, port, running, view); err != nil {
+		return err
+	}
 	others = others[:min(len(others), maxTargets)]
 	err = checkCredentials(ctx, port, others, c.Secrets != running.Secrets)
 	if err != nil {
@@ -115,12 +126,112 @@ func (c Config) checkDirectoryForReload(view *state.View) error {
 	return nil
 }
 
+// A reload interrupts renewals for several syncs in a row. If it takes an election, as the leader's
+// reload does, there are about a dozen of them, and every host is affected. So a reload is refused
+// on disks so slow that holders might be stopped meanwhile. Both daemons check, because either may
+// be a version that does not.
+
+const (
+	// reloadSyncsPerTTL is how many syncs must fit into the session TTL. A dozen then take 40% of
+	// it, and the last renewal may be older by another quarter. Holders are stopped from 70% on.
+	reloadSyncsPerTTL = 30
+	// minReloadSyncLimit keeps a busy machine from being mistaken for a slow disk. It applies only
+	// to TTLs that leave no margin for an election anyway.
+	minReloadSyncLimit = 150 * time.Millisecond
+	// speedAttempts is how many measurements in a row must be too slow.
+	speedAttempts = 5
+)
+
+// CheckReloadSpeed returns an error if the disks are so slow that a reload into the given version
+// could cost locks.
+func (n *Node) CheckReloadSpeed(newVersion string) error {
+	view := n.replica.view()
+	if err := n.config.checkDiskSpeed(n.id(), newVersion, view); err != nil {
+		return err
+	}
+
+	// Every host also depends on the voters' disks. The leader needs them to elect its successor, and
+	// any other host to commit its first renewal.
+	limit, hasSession := findReloadSyncLimit(n.id(), view)
+	slow := n.SlowDisks()
+	if !hasSession || len(slow) == 0 {
+		return nil
+	}
+	if n.replica.raft.State() != raft.Leader {
+		limit *= 2 // it needs no election, and its commits include the way to the leader
+	}
+	if took := measureUntilFast(limit, n.timeCommit); took > limit {
+		return fmt.Errorf("the disks of %s are too slow to reload without losing locks: a commit takes %v, and the limit is %v "+
+			"(see lockfs help production slow-disks)", strings.Join(slow, ", "), took.Round(time.Millisecond), limit)
+	}
+	return nil
+}
+
+// timeCommit returns how long it takes to commit an empty entry.
+func (n *Node) timeCommit() (time.Duration, error) {
+	start := time.Now()
+	result := make(chan error, 1)
+	n.Propose(state.EncodeEntry(nil), func(err error) { result <- err })
+	err := <-result
+	return time.Since(start), err
+}
+
+// checkDiskSpeed returns an error if the disk of this host, which has the given ID, is too slow for
+// a reload. otherVersion is the version of the other daemon in that reload.
+func (c Config) checkDiskSpeed(id, otherVersion string, view *state.View) error {
+	limit, hasSession := findReloadSyncLimit(id, view)
+	if !hasSession || !needsSyncsToReload(id, otherVersion, view) {
+		return nil
+	}
+	took := measureUntilFast(limit, func() (time.Duration, error) { return storage.TimeSync(c.Dir, c.fault) })
+	if took > limit {
+		return &kindError{ErrRefused, fmt.Sprintf("the disk of %s is too slow to reload without losing locks: a sync takes %v, "+
+			"and the limit is %v (see lockfs help production slow-disks)", c.Dir, took.Round(time.Millisecond), limit)}
+	}
+	return nil
+}
+
+// needsSyncsToReload reports whether a reload waits for the disk of the host with the given ID. If
+// the host keeps its log in memory, only version 0.12 syncs, as it closes or opens the directory.
+func needsSyncsToReload(id, otherVersion string, view *state.View) bool {
+	for h := range view.Hosts() {
+		if h.ID == id && h.Durable {
+			return true
+		}
+	}
+	return strings.HasPrefix(otherVersion, "0.12.")
+}
+
+// findReloadSyncLimit returns the longest sync with which the host with the given ID may reload.
+func findReloadSyncLimit(id string, view *state.View) (limit time.Duration, hasSession bool) {
+	for s := range view.Sessions() {
+		if h, isListed := view.HostByName(s.Host); isListed && h.ID == id {
+			return max(s.TTL/reloadSyncsPerTTL, minReloadSyncLimit).Round(time.Millisecond), true
+		}
+	}
+	return 0, false
+}
+
+// measureUntilFast repeats a measurement while it exceeds limit, and returns the last result. It
+// returns 0 if a measurement fails, because other checks report a failing disk or a lost quorum.
+func measureUntilFast(limit time.Duration, measure func() (time.Duration, error)) (took time.Duration) {
+	for range speedAttempts {
+		var err error
+		if took, err = measure(); err != nil {
+			return 0
+		}
+		if took <= limit {
+			break
+		}
+	}
+	return took
+}
+
 // reachTimeout is the connection timeout of the Reach RPC.
 const reachTimeout = 2 * time.Second
 
 // checkReachable asks other hosts to connect to this host's new address, and returns an error if
-// any of them reports that it cannot. Hosts that do not respond or run an older version are
-// ignored.
+// any of them reports that it cannot. Hosts that do not respond are ignored.
 func checkReachable(ctx context.Context, port *wire.Port, others []string, own *net.TCPAddr) error {
 	// If this fails, the running daemon is already listening.
 	if l, err := net.ListenTCP("tcp", own); err == nil {

@@ -3,7 +3,9 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -24,6 +26,9 @@ import (
 // checkReset refuses to reset an intact voter that would rejoin its own cluster, unless that cluster
 // has removed it, or is down and can do without its vote. The data directory must be locked.
 func (c Config) checkReset() error {
+	if !c.awaitsCluster() {
+		return c.checkResetLeavesNoCluster()
+	}
 	if len(c.Join) == 0 {
 		return nil
 	}
@@ -55,6 +60,21 @@ func (c Config) checkReset() error {
 			"and may need the vote that --reset would discard" + advice}
 	}
 	return nil
+}
+
+// checkResetLeavesNoCluster refuses to create a cluster on a host that has shared one with others.
+// Asking them would prove nothing, because they may merely be stopped or partitioned.
+func (c Config) checkResetLeavesNoCluster() error {
+	if c.AllowSecondCluster {
+		return nil
+	}
+	id, others := storage.ReadMembership(c.Dir)
+	if len(others) == 0 {
+		return c.checkNotClaimed(&id)
+	}
+	return &kindError{ErrRefused, fmt.Sprintf("without --join, --reset would create a second cluster, which grants the same locks as the one that "+
+		"this host has shared with %s; to return to that cluster, add --join with one of its hosts, or run lockfs join --reset; "+
+		"if this host is meant to be a cluster of its own, add --%s", printable(strings.Join(others, ", ")), AllowSecondClusterFlag)}
 }
 
 // readIntactMember returns the contents of a data directory, or nil unless its host can start as a

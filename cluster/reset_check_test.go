@@ -65,10 +65,15 @@ func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
 		}, true},
 		{"damaged", overwrite("lockfs.db"), false},
 		{"diverged", overwrite(storage.DivergedName), false},
-		{"for a cluster of its own", func(_, b *gossiper) { b.config.Join = nil }, false},
+		{"for a cluster of its own", func(_, b *gossiper) { b.config.Join = nil }, true},
+		{"for a cluster of its own, on purpose", func(_, b *gossiper) {
+			b.config.Join = nil
+			b.config.AllowSecondCluster = true
+		}, false},
 		{"the other voter has a new cluster", func(a, _ *gossiper) {
 			a.stop()
 			a.config.Reset = true
+			a.config.AllowSecondCluster = true
 			a.start().ready()
 		}, false},
 		{"removed in its absence", func(a, b *gossiper) {

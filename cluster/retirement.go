@@ -20,7 +20,6 @@ func (n *Node) retireIfReplaced(address, cluster string) {
 		return
 	}
 
-	// Older versions ignore ReplacedBy, so also set Left to keep them from starting.
 	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Left, id.ReplacedBy = true, cluster }); err != nil {
 		n.log.Warn("cannot record that this host's cluster was replaced", "err", err)
 	}

@@ -80,8 +80,8 @@ type hardware struct {
 // diskOf returns the disk of the host with the given index.
 func (h *hardware) diskOf(host int, meter *costMeter) storage.Fault {
 	return func(op storage.Operation) error {
-		if times := h.syncTimes.Load(); op.Kind == storage.OpSync && times != nil && host < len(*times) {
-			time.Sleep((*times)[host])
+		if times := h.syncTimes.Load(); times != nil && host < len(*times) {
+			time.Sleep(time.Duration(op.Kind.Syncs()) * (*times)[host])
 		}
 		return meter.noteDiskOperation(op)
 	}

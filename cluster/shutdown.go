@@ -8,8 +8,11 @@ import (
 )
 
 // closeTimeout limits how long Close waits for operations in progress. Only a hung disk takes this
-// long.
-const closeTimeout = 5 * time.Second
+// long. A slow one also gets the time for closeSyncs, which is what installing a snapshot takes.
+const (
+	closeTimeout = 5 * time.Second
+	closeSyncs   = 12
+)
 
 // Close shuts down the node. Queued entries fail with replication.ErrClosed, while entries that
 // were already submitted to raft still get their results. The host remains a member of the cluster,
@@ -43,28 +46,39 @@ func (n *Node) Close() error {
 	}
 
 	if r.raft != nil {
-		if !finishesWithin(closeTimeout, r.router.Close) {
+		limit := closeTimeout + closeSyncs*r.raft.SyncTime()
+		if !finishesWithin(limit, r.router.Close) {
 			n.log.Warn("the disk is not responding: stopping anyway", "dir", n.config.Dir)
 		}
-		shutdown := r.raft.Shutdown(closeTimeout)
+		shutdown := r.raft.Shutdown(limit)
 		r.trans.Close()
 		roster.port.Close() // unblocks everything that is waiting for another host
 		n.rpc.Stop()
 		r.hints.Close()
 		// the error is always nil
-		if !finishesWithin(closeTimeout, func() { _ = shutdown.Error() }) {
+		if !finishesWithin(limit, func() { _ = shutdown.Error() }) {
 			return fmt.Errorf("lockfs: close %s: the disk is not responding", n.config.Dir)
 		}
 		n.goroutines.Wait()
-		r.markStop()
 	}
 
 	if n.Err() == nil {
-		if err := n.data.MarkStopped(); err != nil {
+		if err := n.recordCleanStop(); err != nil {
 			n.log.Warn("cannot record the clean stop", "err", err)
 		}
 	}
 	return n.closeFiles()
+}
+
+// recordCleanStop tells the next daemon where the log ends, and how much of it was applied.
+func (n *Node) recordCleanStop() error {
+	if n.isReloading.Load() {
+		return n.data.LeaveReloadNote(n.replica.committed.Load())
+	}
+	if n.replica.raft != nil {
+		n.replica.markStop()
+	}
+	return n.data.MarkStopped()
 }
 
 func (n *Node) closeFiles() error {

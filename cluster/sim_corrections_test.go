@@ -59,7 +59,7 @@ var removals = []removal{
 	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},
 	{"majority of a read", adapter + "read_index.go", []string{"c.missing <= 0 {", "true {"}},
 	{"last entry of a read", "linearizable_reads.go", []string{"r.raft.LastCommand(l.term)", "0"}},
-	{"transfer", adapter + "transfer.go", []string{"go r.runTransfer(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},
+	{"transfer", adapter + "transfer.go", []string{"go transfer(ctx)", "r.Raft.LeadershipTransfer()"}},
 	{"late transfer", adapter + "requests.go", []string{"t.checkTransfer(r)", "error(nil)"}},
 	{"working majority", adapter + "writers.go", []string{"if count <= 0 {", "if true {"}},
 	{"several addresses", adapter + "address_book.go", []string{"[]string{s.heard, s.told, s.listed}", "[]string{cmp.Or(s.told, s.listed, s.heard)}"}},
@@ -69,7 +69,8 @@ var removals = []removal{
 		"m.demoteLocked(raft.ServerID(op.Id))", "checkQuorumWithout(raft.ServerID(op.Id), m.roster.voters(), func(v raft.ServerID) bool { return !m.roster.isGone(v) })"}},
 	{"recovered entries", "storage/disk_log.go", []string{"s.end > 0 || s.torn", "s.torn"}},
 	{"whole vote", "storage/vote_store.go", []string{
-		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
+		"v.term = value\n\t\treturn nil", "v.term = value", "if term <= voted {", "if term < voted {",
+		"if v.checkNotVoted(term) != nil {", "if true {"}},
 }
 
 // scenarios names the simulation that detects a removal, where random faults cannot: after them, the

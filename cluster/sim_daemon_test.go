@@ -45,6 +45,8 @@ type simDaemon struct {
 	ended     chan struct{}
 	nextIP    string // new address after the reload, if any; set before takeOver
 
+	reloadPause time.Duration // between the old node's end and the new one's start; set before takeOver
+
 	wasQuarantined atomic.Bool
 
 	seen raftProgress // as of the last checkRaft
@@ -91,6 +93,7 @@ func (d *simDaemon) run(ctx context.Context) {
 		if err != nil || c.Handover == nil {
 			return
 		}
+		time.Sleep(d.reloadPause)
 		if d.nextIP != "" {
 			d.process.Kill()
 			d.process, c.Bind, c.Gossip = d.sim.network.Start(d.nextIP), d.nextIP+":7420", d.nextIP+":7421"

@@ -22,6 +22,7 @@ type simDisk struct {
 
 	mu        sync.Mutex
 	trouble   diskTrouble
+	syncTime  time.Duration // added to every sync, give or take 5%
 	changed   chan struct{} // closed and replaced when trouble changes
 	trap      *diskTrap
 	hasFailed bool // some operation has failed
@@ -50,8 +51,8 @@ const (
 	diskFailsOpen  diskTrouble = "cannot open a segment"
 )
 
-// slowestSync is the longest time that a sync of the log takes on a slow disk. It is beyond the time
-// after which a disk counts as hung.
+// slowestSync is the longest time that a sync takes with diskIsSlow. It is beyond the time after
+// which a disk counts as hung.
 const slowestSync = 3 * time.Second
 
 // errorOf returns the error that an operation of the given kind gets in this failure mode, or nil.
@@ -90,6 +91,8 @@ func newSimDisk(dir string, latency time.Duration) *simDisk {
 
 func (d *simDisk) setTrouble(t diskTrouble) { d.change(func() { d.trouble = t }) }
 func (d *simDisk) setClosing(is bool)       { d.change(func() { d.isClosing = is }) }
+
+func (d *simDisk) setSyncTime(t time.Duration) { d.change(func() { d.syncTime = t }) }
 
 func (d *simDisk) change(f func()) {
 	d.mu.Lock()
@@ -176,8 +179,8 @@ func (d *simDisk) wait(op storage.Operation) {
 		// The leader batches its entries only if even its fastest sync is slower than the network.
 		time.Sleep(d.latency/2 + effort.RandomBelow(d.latency/2))
 	}
-	if trouble, _ := d.condition(); trouble == diskIsSlow && op.Kind == storage.OpSync {
-		time.Sleep(effort.RandomBelow(slowestSync))
+	for range op.Kind.Syncs() {
+		time.Sleep(d.drawSyncDelay())
 	}
 	if op.Kind == storage.OpSnapshot {
 		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond
@@ -192,6 +195,21 @@ func (d *simDisk) wait(op storage.Operation) {
 		}
 		<-changed
 	}
+}
+
+// drawSyncDelay returns how much longer than on a fast disk the next sync takes.
+func (d *simDisk) drawSyncDelay() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case d.isLeft:
+		return 0
+	case d.trouble == diskIsSlow && !d.isClosing:
+		return effort.RandomBelow(slowestSync)
+	case d.syncTime > 0:
+		return d.syncTime - d.syncTime/20 + effort.RandomBelow(d.syncTime/10)
+	}
+	return 0
 }
 
 func (s *segmentOnDisk) sync() {
@@ -210,6 +228,7 @@ func (d *simDisk) leave(dir string) (*simDisk, error) {
 	next := newSimDisk(dir, d.latency)
 	d.mu.Lock()
 	next.trouble, next.segments = d.trouble, d.segments
+	next.syncTime = d.syncTime
 	d.isLeft, d.trap = true, nil
 	d.mu.Unlock()
 	err := os.CopyFS(dir, os.DirFS(d.dir))

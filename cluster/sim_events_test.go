@@ -220,11 +220,14 @@ func (r *randomRun) anyTrouble() diskTrouble {
 	return choose(r.random, diskHangs, diskIsFull, diskLacksRoom, diskFails, diskFailsWrite, diskFailsWrite, diskFailsSync, diskFailsRead, diskFailsOpen)
 }
 
-// slowDisks makes all disks slow, as a backup does on shared storage.
-func (r *randomRun) slowDisks(*simHost) {
+// slowDisks makes all disks slow, as a backup does on shared storage. It then causes one of the
+// events that take many syncs.
+func (r *randomRun) slowDisks(target *simHost) {
 	for _, h := range r.hosts {
 		h.disk.setTrouble(diskIsSlow)
 	}
+	r.pause(r.anyTime())
+	choose(r.random, r.startElection, r.takeOver, r.restart, r.stop, r.snapshot, (*simHost).kill)(target)
 }
 
 func (r *randomRun) troubleDisk(h *simHost) {

@@ -350,6 +350,17 @@ func TestVoterGoesOnAfterItsDiskFailedAtACut(t *testing.T) {
 	}
 }
 
+// A follower sends one read at a time, so a read that waited forever would block all later ones.
+func TestReadDoesNotWaitForAFormerVoter(t *testing.T) {
+	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
+		leader, done := h[0].node(), make(chan error, 1)
+		h[1].powerOff()
+		leader.ReadIndex(func(_ uint64, err error) { done <- err })
+		must(t, leader.replica.raft.Await(leader.replica.raft.DemoteVoter(h[1].id, 0, 0)))
+		s.within(commitLimit, "the end of the read", func() bool { return len(done) > 0 })
+	})
+}
+
 func TestSpareDoesNotVerifyADeposedLeader(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		s.split([]*simHost{h[0], h[3]}, h[1:3])

@@ -81,6 +81,8 @@ var simFaults = []simFault{
 	{"split", (*randomRun).splitAtRandom, election},
 	{"cut one way", (*randomRun).cutOneWay, nil},
 	{"reset connections", (*randomRun).resetConnections, nil},
+	{"forget a connection", (*randomRun).forgetConnection, nil},
+	{"set a wrong MTU", (*randomRun).setWrongMTU, election},
 	{"delay messages", func(r *randomRun, _ *simHost) { r.delay(choose(r.random, messageKinds...)) }, nil},
 	{"trouble the disk", (*randomRun).troubleDisk, nil},
 	{"slow the disks", (*randomRun).slowDisks, nil},

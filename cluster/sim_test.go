@@ -367,6 +367,7 @@ func (h *simHost) start() {
 		Dir: h.disk.dir, Name: h.name, Bind: h.ip + ":7420", Gossip: h.ip + ":7421", Voters: o.voters, Spares: o.spares, RelayFanout: 2,
 		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter,
 		Witness: h.isWitness, Transient: h.isTransient && h.vote == VoteNever, isDiskFull: h.disk.isFull, Machine: h.machine, Moved: h.moved,
+		AllowSecondCluster: true, // or the first host would first listen for another cluster
 	}
 
 	for _, other := range s.hosts {

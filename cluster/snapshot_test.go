@@ -82,6 +82,7 @@ func TestLogIsBounded(t *testing.T) {
 				slots <- struct{}{}
 			}
 
+			fixture.Eventually(t, "a snapshot that drops entries", func() bool { return n.Status().First >= 100 })
 			st := n.Status()
 			t.Logf("%d entries, %.1f MiB; on disk at most %.1f MiB; log %d to %d, snapshot %d", x.entries, float64(wrote)/(1<<20),
 				float64(peak)/(1<<20), st.First, st.Last, st.Snapshot)

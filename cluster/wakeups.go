@@ -17,6 +17,7 @@ type wakeups struct {
 	// the leader's record of this host may be out of date.
 	reannounce   chan struct{}
 	checkLeader  chan struct{} // for watchLeader: the leader may be gone
+	linkSilent   chan struct{} // for yieldIfPacketsVanish: a follower's link may be blocked
 	sessionEnded chan struct{} // for lingerForQuorum
 	markSnapshot chan struct{} // for takeSnapshots: an entry after the newest snapshot was committed
 	// programsChanged wakes the watchFormatLevel goroutine. It is signaled when a member's lockfs
@@ -30,7 +31,7 @@ func newWakeups() wakeups {
 		linkChanged: make(chan raft.Observation, 1), peersChanged: newSignal(),
 		reviewMembers: newSignal(), reannounce: newSignal(), checkLeader: newSignal(),
 		sessionEnded: newSignal(), programsChanged: newSignal(), followersChanged: newSignal(),
-		markSnapshot: newSignal(),
+		markSnapshot: newSignal(), linkSilent: newSignal(),
 	}
 }
 

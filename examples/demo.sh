@@ -218,12 +218,12 @@ host=${X,}
 note "Killing the daemon on host $host with SIGKILL."
 lockfs_kill $host
 killed=$EPOCHREALTIME
+{ wait "${shell_pid[$X]}"; } 2>/dev/null && fail "shell $X has outlived its lock"
+note "Shell $X cannot notice that its lock is lost, so lockfs has terminated it."
 goes_on $Y
 [ "$output" -gt "$one" ] || fail "the token did not increase"
 note "Failover took $(((${EPOCHREALTIME/./} - ${killed/./}) / 1000)) ms with --session-ttl 8s."
 $Y 'cat <&9; echo; getfattr --only-values -n user.lockfs.valid orders; echo; exec 9>&-' && shows v46 && shows 0
-$X 'lockfs token 9' && shows_not "$one"
-end_shell $X
 lockfs_start $host || fail "the daemon did not start"
 new_shell $X $host
 $X 'cd db; echo v47 > orders; flock -s orders cat orders' && shows v47

@@ -65,6 +65,7 @@ lockfs_up() {
 	PATH=$lockfs_dir/bin:$PATH
 	LOCKS=$lockfs_dir/a/locks
 	unset LOCKFS_MOUNT LOCKFS_CONFIG
+	export LOCKFS_PROTECT_MOUNT_POINT=false # so that lockfs_down can remove the directory
 	local net=127.$((RANDOM % 128 + 64)).$((RANDOM % 256)) # a random network on loopback, to avoid ports in use
 	for ((i = 1; i <= hosts; i++)); do
 		host=$(printf "\\x$(printf %x $((96 + i)))")

@@ -41,10 +41,14 @@ type backgroundOpen struct {
 	placeholder *handle
 	fileID      uint64 // in the handle table
 
+	lane *openLane // nil unless the open is a channel's request
+
 	// The fields below belong to backgroundOpens.
-	position *list.Element
-	turn     chan struct{} // closed once no earlier open of the name is left
-	stop     chan struct{} // closed to interrupt the goroutine
+	lanePosition *list.Element // set while the open waits for room in its lane
+	laneTimer    *time.Timer   // ends that wait, if the open has a timeout
+	position     *list.Element
+	turn         chan struct{} // closed once no earlier open of the name is left
+	stop         chan struct{} // closed to interrupt the goroutine
 }
 
 // openInBackground handles the OPEN of an alias with the background option.
@@ -54,47 +58,64 @@ func (f *FS) openInBackground(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNo
 		return fuse.EINVAL
 	case a.FeedID != 0 && f.findFeed(in.Uid, a.FeedID) == nil:
 		return fuse.Status(syscall.ENXIO)
-	case !f.host.HasCapacityForLocks(in.Uid, f.backgroundOpens.countOf(in.Uid)+1):
-		return fuse.Status(syscall.ENOLCK)
 	}
 	if err := f.host.Memory().Check(in.Uid, fileBytes+backgroundOpenBytes); err != nil {
 		return status(err, lockCall)
 	}
 
-	b := &backgroundOpen{fs: f, in: *in, alias: a, openedAt: f.host.Now()}
-	c := f.call(&in.InHeader, cancel)
+	b := &backgroundOpen{fs: f, in: *in, alias: a}
+	fileID, errno := b.start(f.call(&in.InHeader, cancel))
+	out.Fh = fileID
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO
+	return fuse.Status(errno)
+}
+
+// start requests the lock, or else leaves that to a goroutine. It returns the ID of the handle.
+func (b *backgroundOpen) start(c *lockd.Call) (fileID uint64, _ syscall.Errno) {
+	f := b.fs
+	if !f.host.HasCapacityForLocks(c.UID, f.backgroundOpens.countOf(c.UID)+1) {
+		return 0, syscall.ENOLCK
+	}
+
+	b.openedAt = f.host.Now()
 	if ino := b.findReadyFile(c); ino != 0 {
 		h, errno := b.requestLock(c, ino, 0)
 		if errno == 0 {
-			out.Fh = f.handles.add(h, in.Uid)
+			fileID = f.handles.add(h, c.UID)
 			b.joinFeed(h)
 		}
 		if errno != syscall.ESTALE {
-			return fuse.Status(errno)
+			return fileID, errno
 		}
 	}
 
-	b.process = process.Tgid(in.Pid)
+	if b.process == 0 {
+		b.process = process.Tgid(c.PID)
+	}
 	b.groups = f.permissions.VisibilityOf(c).User.ListGroups()
-	b.placeholder = f.newPlaceholder(in)
-	b.fileID = f.handles.add(b.placeholder, in.Uid)
+	b.placeholder = f.newPlaceholder(&b.in)
+	b.fileID = f.handles.add(b.placeholder, c.UID)
 	b.joinFeed(b.placeholder)
 	f.backgroundOpens.add(b)
-	out.Fh = b.fileID
-	return fuse.OK
+	return b.fileID, 0
 }
 
 // findReadyFile returns the inode number of the file if its lock can be requested right away, and
 // otherwise 0.
 func (b *backgroundOpen) findReadyFile(c *lockd.Call) uint64 {
 	f, t := b.fs, b.alias.target
-	dir := f.host.View().Node(t.dir)
+	v := f.host.View()
+	dir := v.Node(t.dir)
 	n := f.findTarget(&b.in.InHeader, t)
+	if f.isLockName(t.name) {
+		n = dir
+	}
 	switch {
 	case n == nil, dir == nil, !f.permissions.MaySearch(c, dir):
 		return 0
-	case f.backgroundOpens.hasTarget(t), dir.Ephemeral && f.host.HasMissedKey(t.dir, t.name):
+	case f.backgroundOpens.hasTarget(t), v.MayBeEphemeral(n) && f.host.HasMissedKey(t.dir, t.name):
+		return 0
+	case b.alias.keepsFileIn(dir) && n.IsKeyFile():
 		return 0
 	}
 	return n.Ino
@@ -125,7 +146,7 @@ func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscal
 		default:
 		}
 		timeout := creationTimeout(b.remainingWait(), !b.isTryLock())
-		ino, isNew, errno := f.findOrCreate(b.call(stop), &b.in, b.alias.target, timeout)
+		ino, isNew, errno := f.findOrCreate(b.call(stop), &b.in, b.alias, timeout)
 		if errno == 0 {
 			errno = b.await(stop, f.hostMounts.pendingOps.DoneOf(ino))
 		}
@@ -160,9 +181,9 @@ func (b *backgroundOpen) await(stop, done <-chan struct{}) syscall.Errno {
 	default:
 	}
 
-	limit, timeoutErrno := creationTimeout(b.remainingWait(), true), syscall.ETIMEDOUT
+	limit := creationTimeout(b.remainingWait(), true)
 	if b.isTryLock() {
-		limit, timeoutErrno = maxTryLockDelay, syscall.EIO
+		limit = maxTryLockDelay
 	}
 	select {
 	case <-done:
@@ -170,8 +191,16 @@ func (b *backgroundOpen) await(stop, done <-chan struct{}) syscall.Errno {
 	case <-stop:
 		return syscall.EINTR
 	case <-time.After(limit):
-		return timeoutErrno
+		return b.timeoutErrno()
 	}
+}
+
+// timeoutErrno is the error of an open that has run out of time before it could request its lock.
+func (b *backgroundOpen) timeoutErrno() syscall.Errno {
+	if b.isTryLock() {
+		return syscall.EIO
+	}
+	return syscall.ETIMEDOUT
 }
 
 // requestLock returns a new handle that has requested the lock on a file. ESTALE means that the file
@@ -277,7 +306,7 @@ func (b *backgroundOpen) failureNotice(errno syscall.Errno) notice.Notice {
 func (b *backgroundOpen) call(stop <-chan struct{}) *lockd.Call {
 	c := &lockd.Call{PID: b.in.Pid, UID: b.in.Uid, GID: b.in.Gid, Cancel: stop}
 	c.Groups = append([]uint32{c.GID}, b.groups...)
-	if process.Tgid(c.PID) != b.process {
+	if c.PID != b.process && process.Tgid(c.PID) != b.process {
 		c.PID = b.process
 	}
 	return c
@@ -293,10 +322,14 @@ func (b *backgroundOpen) remainingWait() time.Duration {
 }
 
 func (b *backgroundOpen) export() BackgroundOpenHandover {
-	return BackgroundOpenHandover{FileID: b.fileID, Flags: b.in.Flags, GID: b.in.Gid, Process: b.process, Groups: b.groups}
+	x := BackgroundOpenHandover{FileID: b.fileID, Flags: b.in.Flags, GID: b.in.Gid, Process: b.process, Groups: b.groups}
+	if b.lane != nil {
+		x.ChannelAlias = new(exportAlias(b.alias))
+	}
+	return x
 }
 
-// importBackgroundOpen restores an open whose alias and placeholder have been imported.
+// importBackgroundOpen restores an open whose placeholder, and alias or channel, have been imported.
 func (f *FS) importBackgroundOpen(x BackgroundOpenHandover) {
 	h := f.handles.get(x.FileID).(*handle)
 	h.notices.requestErr = nil // see backgroundOpens.exportTo
@@ -304,6 +337,10 @@ func (f *FS) importBackgroundOpen(x BackgroundOpenHandover) {
 
 	b := &backgroundOpen{fs: f, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
 	b.alias, _ = f.aliases.Get(h.nodeID())
+	if x.ChannelAlias != nil {
+		b.alias = importAlias(*x.ChannelAlias)
+		b.lane = &f.channels.find(f.findFeed(h.lock.OpenerUID, b.alias.FeedID)).opens
+	}
 	b.in.NodeId = h.nodeID()
 	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: h.lock.OpenerUID, Gid: x.GID}, Pid: h.lock.Opener}
 	b.in.Flags = x.Flags

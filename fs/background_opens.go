@@ -4,10 +4,26 @@ import (
 	"container/list"
 	"sync"
 	"syscall"
+	"time"
 )
 
-// backgroundOpenBytes is the memory charged for a backgroundOpen, most of it its goroutine's stack.
-const backgroundOpenBytes = 8 << 10
+const (
+	// backgroundOpenBytes is the memory charged for a backgroundOpen, most of it its goroutine's stack.
+	backgroundOpenBytes = 8 << 10
+	queuedOpenBytes     = 768 // for one that waits for room in its lane
+
+	maxLaneWidth = 1024
+	// A lane widens only while its user has this many times its memory left.
+	laneMemoryRatio = 8
+)
+
+// An openLane limits how many of a channel's opens have a goroutine, because one write can bring
+// thousands. They get one in the order of their arrival. backgroundOpens.mu guards it.
+type openLane struct {
+	width   int           // the number of opens that have a goroutine, unless those are paused
+	queue   list.List     // of *backgroundOpen
+	movedAt time.Duration // when the latest open got its goroutine
+}
 
 // backgroundOpens holds a mount's background opens until they have requested their locks. Those
 // for the same name take turns, so that they join the lock's queue in the order of their OPENs.
@@ -38,11 +54,77 @@ func (s *backgroundOpens) add(b *backgroundOpen) {
 	b.position = s.byTarget[b.alias.target].PushBack(b)
 	s.byFileID[b.fileID] = b
 	s.userCounts[b.in.Uid]++
+	if b.lane == nil {
+		s.admit(b)
+		return
+	}
+	b.lanePosition = b.lane.queue.PushBack(b)
+	b.fs.host.Memory().Add(b.in.Uid, queuedOpenBytes)
+	s.fillLane(b.lane)
+	if !b.isAdmitted() && b.alias.Wait != 0 {
+		b.laneTimer = time.AfterFunc(b.patienceInLane(), func() { s.expireInLane(b) })
+	}
+}
+
+// patienceInLane returns how much longer an open with a timeout may wait for room. A try-lock waits
+// as long as its lane moves. The caller must hold mu.
+func (b *backgroundOpen) patienceInLane() time.Duration {
+	since, limit := b.openedAt, b.alias.Wait
+	if b.isTryLock() {
+		since, limit = max(b.openedAt, b.lane.movedAt), maxTryLockDelay
+	}
+	return limit - (b.fs.host.Now() - since)
+}
+
+// expireInLane fails an open that has waited for room for too long.
+func (s *backgroundOpens) expireInLane(b *backgroundOpen) {
+	const reloadPollInterval = 100 * time.Millisecond
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b.isAdmitted() {
+		return
+	}
+	if patience := b.patienceInLane(); patience > 0 || s.isPaused {
+		b.laneTimer.Reset(max(patience, reloadPollInterval))
+		return
+	}
+	b.placeholder.Notice(b.failureNotice(b.timeoutErrno()))
+	s.remove(b)
+}
+
+// admit charges an open for its goroutine, and starts that. The caller must hold mu.
+func (s *backgroundOpens) admit(b *backgroundOpen) {
 	b.fs.host.Memory().Add(b.in.Uid, backgroundOpenBytes)
 	if !s.isPaused {
 		s.start(b)
 	}
 }
+
+// fillLane admits as many queued opens as there is room for. Near the user's memory limit it admits
+// fewer, down to one, and so leaves most of what is free to further requests. The caller must hold mu.
+func (s *backgroundOpens) fillLane(lane *openLane) {
+	for lane.queue.Len() > 0 && lane.width < maxLaneWidth {
+		b := lane.queue.Front().Value.(*backgroundOpen)
+		if lane.width > 0 && b.fs.host.Memory().Check(b.in.Uid, laneMemoryRatio*lane.width*backgroundOpenBytes) != nil {
+			return
+		}
+		b.leaveLaneQueue()
+		lane.width++
+		lane.movedAt = b.fs.host.Now()
+		s.admit(b)
+	}
+}
+
+func (b *backgroundOpen) leaveLaneQueue() {
+	b.lane.queue.Remove(b.lanePosition)
+	b.lanePosition = nil
+	if b.laneTimer != nil {
+		b.laneTimer.Stop()
+	}
+	b.fs.host.Memory().Add(b.in.Uid, -queuedOpenBytes)
+}
+
+func (b *backgroundOpen) isAdmitted() bool { return b.lanePosition == nil }
 
 // start runs an open in a goroutine. The caller must hold mu.
 func (s *backgroundOpens) start(b *backgroundOpen) {
@@ -83,7 +165,7 @@ func (s *backgroundOpens) withdraw(fileID uint64) bool {
 	if b == nil {
 		return false
 	}
-	if !s.isPaused {
+	if !s.isPaused && b.isAdmitted() {
 		close(b.stop)
 	}
 	s.remove(b)
@@ -93,7 +175,7 @@ func (s *backgroundOpens) withdraw(fileID uint64) bool {
 // remove forgets an open, and passes its turn on. The caller must hold mu.
 func (s *backgroundOpens) remove(b *backgroundOpen) {
 	delete(s.byFileID, b.fileID)
-	b.fs.host.Memory().Add(b.in.Uid, -backgroundOpenBytes)
+	s.vacate(b)
 	s.userCounts[b.in.Uid]--
 	if s.userCounts[b.in.Uid] == 0 {
 		delete(s.userCounts, b.in.Uid)
@@ -109,13 +191,28 @@ func (s *backgroundOpens) remove(b *backgroundOpen) {
 	}
 }
 
+// vacate frees the memory of an open, and its place in its lane. The caller must hold mu.
+func (s *backgroundOpens) vacate(b *backgroundOpen) {
+	if !b.isAdmitted() {
+		b.leaveLaneQueue()
+		return
+	}
+	b.fs.host.Memory().Add(b.in.Uid, -backgroundOpenBytes)
+	if b.lane != nil {
+		b.lane.width--
+		s.fillLane(b.lane)
+	}
+}
+
 // pause interrupts all opens, and waits until each has either finished or can start over.
 func (s *backgroundOpens) pause() {
 	s.mu.Lock()
 	if !s.isPaused {
 		s.isPaused = true
 		for _, b := range s.byFileID {
-			close(b.stop)
+			if b.isAdmitted() {
+				close(b.stop)
+			}
 		}
 	}
 	s.mu.Unlock()
@@ -129,7 +226,9 @@ func (s *backgroundOpens) resume() {
 	if s.isPaused {
 		s.isPaused = false
 		for _, b := range s.byFileID {
-			s.start(b)
+			if b.isAdmitted() {
+				s.start(b)
+			}
 		}
 	}
 }
@@ -144,9 +243,9 @@ func (s *backgroundOpens) discard() {
 	}
 }
 
-// exportTo adds the paused opens to a handover that already has their placeholders. Version 0.9
-// would leave those waiting forever, so it is told that they have failed with ESTALE, which makes
-// their programs open the file again.
+// exportTo adds the paused opens to a handover that already has their placeholders. Each
+// placeholder also gets an ESTALE and its notice, because importBackgroundOpen always removes one
+// notice, in version 0.12 too.
 func (s *backgroundOpens) exportTo(h *Handover) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

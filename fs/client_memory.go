@@ -23,6 +23,10 @@ const fileBytes = 512
 func fixedBytes(file openFile) int {
 	bytes := fileBytes
 	switch file := file.(type) {
+	case *handle:
+		if file.isOfChannel() {
+			bytes += channelLockBytes
+		}
 	case virtualfile.File:
 		bytes += file.FixedBytes()
 	case *fixedListing:

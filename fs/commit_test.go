@@ -181,8 +181,8 @@ func TestTruncationRules(t *testing.T) {
 	r.flush(r.lock, fh, writer, fuse.OK)
 	r.release(r.lock, fh)
 
-	fh = r.open(r.lock, node, syscall.O_WRONLY|syscall.O_TRUNC, 0, fuse.OK)
-	r.flush(r.lock, fh, writer, fuse.OK) // the shell closes a duplicate
+	fh = r.open(r.lock, node, syscall.O_RDWR|syscall.O_TRUNC, 0, fuse.OK)
+	r.flush(r.lock, fh, writer, fuse.OK) // it may be the close of a duplicate
 	r.wantValue(node, "value")
 	size := fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: header(node, 0), Valid: fuse.FATTR_SIZE}}
 	r.wantStatus("truncate by path", r.lock.SetAttr(nil, &size, new(fuse.AttrOut)), fuse.EACCES)

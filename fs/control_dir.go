@@ -32,7 +32,7 @@ func (f *FS) newControlDir() *controldir.FS {
 		Host: f.host, Shared: &f.hostMounts.control, Permissions: &f.permissions, Kernel: kernelNotifier{f}, Logger: f.log,
 		Context: f.ctx, Background: &f.background,
 
-		MountView: f.rules.name, Restrictions: o.Restrictions.String(), Linearizable: o.Linearizable,
+		MountView: f.rules.name, Restrictions: o.Restrictions.String(), Linearizable: o.Linearizable, StaleReads: o.StaleReads,
 		ReadOnly: o.Restrictions.ReadOnly, HasTree: o.MountView == ViewPosix,
 
 		StatusFields: o.StatusFields, Hosts: o.Hosts, Snapshot: o.Snapshot, Metrics: o.Metrics, Control: o.Control,

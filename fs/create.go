@@ -8,6 +8,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
@@ -24,8 +25,8 @@ import (
 // directory per commit. An alias with the create option creates its file in OPEN instead, which
 // runs concurrently. Its LOOKUP always succeeds and creates nothing.
 //
-// Such an alias refers to a name rather than a file: in an ephemeral directory, the file can be
-// deleted and recreated several times during one open(2). The kernel may therefore have checked the
+// Such an alias refers to a name rather than a file: an ephemeral file can be deleted
+// and recreated several times during one open(2). The kernel may therefore have checked the
 // permissions of a different file, or of a placeholder, so OPEN does not rely on that check. After
 // a successful OPEN, the alias's inode refers to the file that was locked.
 
@@ -67,7 +68,7 @@ func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	}
 	v := f.host.View()
 	n := v.Lookup(t.dir, t.name)
-	if isEphemeral(v, n) && f.host.IsReleasingLazily(n.Ino) {
+	if v.IsEphemeral(n) && f.host.IsReleasingLazily(n.Ino) {
 		return nil
 	}
 	return n
@@ -93,7 +94,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		o := a.openRequest()
 		isBlocking := !isTryLock && a.Flags&ioc.Async == 0
 		timeout := creationTimeout(remainingWait(a.Wait, start), isBlocking)
-		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a.target, timeout)
+		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a, timeout)
 		switch {
 		case errno != 0:
 			return fuse.Status(errno)
@@ -120,20 +121,27 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 	}
 }
 
-// findOrCreate returns the inode number of the target file, creating it if necessary. The file may
+// findOrCreate returns the inode number of an alias's file, creating it if necessary. The file may
 // already have been deleted again by the time it returns.
-func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, timeout time.Duration) (ino uint64, isNew bool, _ syscall.Errno) {
-	dir := f.host.View().Node(t.dir)
+func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout time.Duration) (ino uint64, isNew bool, _ syscall.Errno) {
+	v, t := f.host.View(), a.target
+	dir := v.Node(t.dir)
 	switch {
 	case dir == nil:
 		return 0, false, syscall.ENOENT
 	case !f.permissions.MaySearch(c, dir): // reopening through /proc/self/fd skips the path walk
 		return 0, false, syscall.EACCES
+	case f.isLockName(t.name): // only a channel names a directory's lock file this way
+		return dir.Ino, false, 0
+	}
+	if errno := f.checkMisnamedFile(c, a); errno != 0 {
+		return 0, false, errno
 	}
 
 	if n := f.findTarget(&in.InHeader, t); n != nil {
-		shouldReserve := dir.Ephemeral && f.host.ShouldReserveKey(t.dir, t.name)
-		if !shouldReserve || f.checkCreation(c, dir, t.name) != 0 {
+		shouldReserve := v.MayBeEphemeral(n) && f.host.ShouldReserveKey(t.dir, t.name)
+		needsMake := shouldReserve || (a.keepsFileIn(dir) && n.IsKeyFile())
+		if !needsMake || f.checkCreation(c, dir, t.name) != 0 {
 			return n.Ino, false, 0
 		}
 	}
@@ -143,6 +151,10 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, timeout
 
 	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
 	op.Uid, op.Gid = newFileOwner(dir, c)
+	if a.Key != alias.NoKey && v.HasKeyFiles() {
+		op.KeepsFile = a.keepsFileIn(dir)
+		op.KeyFile = !op.KeepsFile
+	}
 	res, err := f.host.MakeForLock(c, op, timeout)
 	switch {
 	case errors.Is(err, state.NotFound):
@@ -153,6 +165,11 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, timeout
 		f.emptyFiles.createdSlot(res.Ino).Store(res.Ino)
 	}
 
+	if errno := f.checkMisnamedFile(c, a); errno != 0 { // it may have been created meanwhile
+		f.deleteUnlockedEphemeral(res.Ino)
+		return 0, false, errno
+	}
+
 	if n := f.node(res.Ino); f.rules.hasDomains && n != nil {
 		if err != nil && !f.mayOpenExisting(&in.InHeader, n) {
 			return 0, false, syscall.EACCES
@@ -161,6 +178,10 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, timeout
 	}
 	return res.Ino, err == nil, 0
 }
+
+// keepsFileIn reports whether the alias asks for an ordinary file in dir. An ephemeral directory
+// would delete such a file despite its value, so there it gets a key file.
+func (a aliasNode) keepsFileIn(dir *state.Node) bool { return a.Key == alias.KeptKey && !dir.Ephemeral }
 
 // creationTimeout returns the timeout for lockd.Host.MakeForLock when an open creates its file
 // through an alias. The alias's wait= option takes precedence. Without that option, a blocking open
@@ -181,6 +202,9 @@ func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.
 		locks++ // in the dlmfs view, the name needs a lock too
 	}
 	if errno := cmp.Or(f.checkName(dir.Ino, name), f.rules.checkNewName(name, false, dir.Ino == rootIno)); errno != 0 {
+		return errno
+	}
+	if errno := f.checkKeyName(dir.Ino, name); errno != 0 {
 		return errno
 	}
 	switch {
@@ -250,8 +274,11 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 func (h *handle) bindAlias(former uint64) {
 	f := h.fs
 	id := h.nodeID()
+	if !nodeid.IsAlias(id) || h.isOfChannel() {
+		return
+	}
 	file := f.fileOf(h.ino)
-	if !nodeid.IsAlias(id) || file == former {
+	if file == former {
 		return
 	}
 	if a, ok := f.aliases.Get(id); ok {
@@ -272,5 +299,5 @@ func (h *handle) bindAlias(former uint64) {
 // option qualify.
 func (h *handle) mayReleaseLazily() bool {
 	a, _ := h.fs.aliases.Get(h.nodeID())
-	return a.Create && h.fs.host.IsReleasingLazily(h.ino)
+	return (a.Create || h.isOfChannel()) && h.fs.host.IsReleasingLazily(h.ino)
 }

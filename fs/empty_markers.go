@@ -19,8 +19,9 @@ import (
 
 // `: >FILE` commits nothing if the file has never had a value. But programs create marker files
 // this way, and others watch them or compare their timestamps. The close is therefore recorded in
-// the log after the lock is released, and in the posix view the open also updates the mtime.
-// Scripts that lock with `9>FILE` look the same and run frequently, so these closes are coalesced.
+// the log after the lock is released, together with the new mtime. In the posix view, the open
+// updates the mtime. Scripts that lock with `9>FILE` look the same and run frequently, so these
+// closes are coalesced.
 
 // emptyCloseInterval limits how often the close of an empty file is recorded in the replicated log.
 // It is the minimum time between two such entries for the same file.
@@ -34,6 +35,8 @@ type emptyFiles struct {
 
 	mu      sync.Mutex
 	markers map[uint64]*marker // by inode; present while its announceEmptyCloses runs
+	// truncated has the files that are open with O_TRUNC, and whose close must update the mtime.
+	truncated map[uint64]bool
 }
 
 // A marker records whether other hosts still need to be told that an empty file was closed. They
@@ -42,20 +45,43 @@ type marker struct {
 	ino        uint64
 	announceMu sync.Mutex // held from taking the pending close until it is committed
 
-	// hasClose is true if the file has been closed and other hosts have not been told yet. This
-	// field and the next are guarded by emptyFiles.mu.
-	hasClose bool
-	origin   any // the close's lockd.Call.Origin
+	// pending is the close that other hosts have not been told of yet, or nil. It is guarded by
+	// emptyFiles.mu.
+	pending *emptyClose
+}
+
+// emptyClose describes one or more closes of an empty file.
+type emptyClose struct {
+	origin any    // the latest one's lockd.Call.Origin
+	mtime  *int64 // nil if none of them has truncated the file
 }
 
 func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
 	return &e.justCreated[ino%uint64(len(e.justCreated))]
 }
 
+func (e *emptyFiles) noteTruncation(ino uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.truncated == nil {
+		e.truncated = map[uint64]bool{}
+	}
+	e.truncated[ino] = true
+}
+
+// takeTruncation reports, once, whether noteTruncation has been called for the file.
+func (e *emptyFiles) takeTruncation(ino uint64) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	isTruncated := e.truncated[ino]
+	delete(e.truncated, ino)
+	return isTruncated
+}
+
 // noteClose records that an empty file was closed, so that a log entry can later notify watchers on
 // other hosts. It returns the file's record. If the record is new, the caller must start
 // announceEmptyCloses for it.
-func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
+func (e *emptyFiles) noteClose(ino uint64, closed emptyClose) (m *marker, isNew bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.markers == nil {
@@ -65,17 +91,31 @@ func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 		m, isNew = &marker{ino: ino}, true
 		e.markers[ino] = m
 	}
-	m.hasClose, m.origin = true, origin
+	if m.pending != nil && closed.mtime == nil {
+		closed.mtime = m.pending.mtime
+	}
+	m.pending = &closed
 	return m, isNew
 }
 
-// takeClose reports whether an empty file has been closed since the previous call for that file. It
-// also returns the lockd.Call.Origin of the most recent close.
-func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
+// takeClose returns the closes of an empty file since the previous call for that file, or nil.
+func (e *emptyFiles) takeClose(m *marker) *emptyClose {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	ok, m.hasClose = m.hasClose, false
-	return m.origin, ok
+	closed := m.pending
+	m.pending = nil
+	return closed
+}
+
+// dropPendingTime cancels the update of m's mtime, or waits for it if it has begun.
+func (e *emptyFiles) dropPendingTime(m *marker) {
+	m.announceMu.Lock()
+	defer m.announceMu.Unlock()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if m.pending != nil {
+		m.pending.mtime = nil
+	}
 }
 
 // forgetUnlessClosed removes m from e, unless other hosts still need to be told that m's file was
@@ -83,10 +123,10 @@ func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !m.hasClose {
+	if m.pending == nil {
 		delete(e.markers, m.ino)
 	}
-	return !m.hasClose
+	return m.pending == nil
 }
 
 func (e *emptyFiles) findMarker(ino uint64) *marker {
@@ -123,19 +163,46 @@ func marksFile(flags uint32) bool {
 	return access == syscall.O_WRONLY || (access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0)
 }
 
+// noteEmptyOpen prepares for the close of a file that has never had a value. A borrower's close is
+// announced only for the sake of the mtime.
+func (h *handle) noteEmptyOpen(truncates, isBorrower bool) {
+	updatesTime := truncates && h.fs.rules.truncate == truncateInBuffer
+	if updatesTime {
+		h.fs.emptyFiles.noteTruncation(h.ino)
+	}
+	if updatesTime || !isBorrower {
+		h.setFlag(openedEmpty)
+	}
+}
+
 // noteEmptyClose tells watchers on other hosts, in the background, that the handle's file was
 // closed. It does so only for a file that has never had a value, where no commit would notify them.
-func (h *handle) noteEmptyClose() {
+func (h *handle) noteEmptyClose(updatesTime bool) {
 	f, ino := h.fs, h.ino
-	var origin any
-	if !nodeid.IsAlias(h.nodeID()) {
-		origin = f
-	}
 	if !f.isEmptyMarker(ino) {
 		return
 	}
-	if m, isNew := f.emptyFiles.noteClose(ino, origin); isNew {
+	var closed emptyClose
+	if !nodeid.IsAlias(h.nodeID()) {
+		closed.origin = f
+	}
+	if updatesTime {
+		closed.mtime = new(time.Now().UnixNano())
+	}
+	if m, isNew := f.emptyFiles.noteClose(ino, closed); isNew {
 		f.background.Go(func() { f.announceEmptyCloses(m) })
+	}
+}
+
+// prepareExplicitTime is called before a program sets a file's mtime. It keeps the time of an earlier
+// truncation from replacing that one, as it otherwise would in `cp -p`, or in `: >FILE; touch -d`.
+func (f *FS) prepareExplicitTime(in *fuse.InHeader, ino uint64) {
+	for _, mount := range f.hostMounts.all() {
+		mount.emptyFiles.takeTruncation(ino)
+		if m := mount.emptyFiles.findMarker(ino); m != nil {
+			f.park(in)
+			mount.emptyFiles.dropPendingTime(m)
+		}
 	}
 }
 
@@ -169,13 +236,16 @@ func (f *FS) announceEmptyCloses(m *marker) {
 func (f *FS) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
-	origin, ok := f.emptyFiles.takeClose(m)
-	if !ok || f.ctx.Err() != nil || !f.isEmptyMarker(m.ino) {
+	closed := f.emptyFiles.takeClose(m)
+	if closed == nil || f.ctx.Err() != nil || !f.isEmptyMarker(m.ino) {
 		return
 	}
-	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: m.ino, ByWriter: true}}
-	if _, err := f.host.Execute(&lockd.Call{Origin: origin}, &statepb.Command{Op: op}); err != nil {
+	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: m.ino, ByWriter: true, Mtime: closed.mtime}}
+	if _, err := f.host.Execute(&lockd.Call{Origin: closed.origin}, &statepb.Command{Op: op}); err != nil {
 		f.log.Debug("cannot notify watchers of a close", "ino", m.ino, "err", err)
+	}
+	if closed.mtime != nil {
+		f.dropCachedAttr(m.ino) // the origin's mount gets no invalidation
 	}
 }
 

@@ -43,7 +43,6 @@ var errnos = []struct {
 	{lockd.ErrNoQuorum, errnoRow(syscall.EIO, syscall.EIO, syscall.EAGAIN, syscall.EAGAIN)},
 	{lockd.ErrHostUnreachable, errnoRow(syscall.EHOSTUNREACH, syscall.EHOSTUNREACH, syscall.ENOLCK, syscall.ENOLCK)},
 	{lockd.ErrNotHeld, errnoRow(syscall.ENOENT, syscall.ENOENT, syscall.ENOENT, syscall.ENOENT)},
-	{lockd.ErrOlderVersion, errnoRow(syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP)},
 	{lockd.ErrFormatLevel, errnoRow(syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP)},
 	{lockd.ErrNoOrphanLock, errnoRow(syscall.ENOENT, syscall.ENOENT, syscall.ENOENT, syscall.ENOENT)},
 	{lockd.ErrNoKey, errnoRow(syscall.ENOKEY, syscall.ENOKEY, syscall.ENOKEY, syscall.ENOKEY)},

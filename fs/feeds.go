@@ -6,6 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/feed"
+	"github.com/lockfs/lockfs/fs/internal/follow"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
@@ -34,11 +35,28 @@ func (f *FS) openStreamWithFeed(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out
 	return f.replyVirtual(in, stream, out)
 }
 
+// openFollowStream handles the OPEN of dir/.lock@nl,follow=SUBJECT, which may name a feed.
+func (f *FS) openFollowStream(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	file := f.findFeed(in.Uid, a.FeedID)
+	if a.FeedID != 0 && file == nil {
+		return fuse.Status(syscall.ENXIO)
+	}
+	r := follow.Request{Following: a.Follow, Dir: nodeid.Resource(a.node), IsBlocking: in.Flags&syscall.O_NONBLOCK == 0 && file == nil}
+	stream, errno := f.followers.Open(c, r, f.permissions.VisibilityOf(c).User)
+	if errno != 0 {
+		return fuse.Status(errno)
+	}
+	if file != nil {
+		stream.JoinFeed(file, a.Tag)
+	}
+	return f.replyVirtual(in, stream, out)
+}
+
 // readFeed handles the READ of a feed. A new holder must not find stale data in the kernel's caches,
 // so a grant waits for them. Other replies don't, because that can take seconds in a partition.
 func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, buf []byte) (fuse.ReadResult, fuse.Status) {
 	n, errno := file.Read(f.call(&in.InHeader, cancel), 0, buf[:min(len(buf), int(in.Size))])
-	if feed.HasGrant(buf[:n]) {
+	if feed.HasSuccess(buf[:n]) {
 		f.awaitKernel(&in.InHeader, cancel)
 	}
 	return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
@@ -92,6 +110,9 @@ func (f *FS) rejoinFeeds(files []FileHandover) {
 		if x.Stream != nil && x.Stream.FeedID != 0 {
 			f.handles.get(x.ID).(*virtualfile.NoticeStream).JoinFeed(f.findFeed(x.UID, x.Stream.FeedID), x.Stream.Tag)
 		}
+		if x.Follow != nil && x.Follow.FeedID != 0 {
+			f.handles.get(x.ID).(*follow.Stream).JoinFeed(f.findFeed(x.UID, x.Follow.FeedID), x.Follow.Tag)
+		}
 		if x.Handle == nil || x.Handle.FeedID == 0 {
 			continue
 		}
@@ -116,9 +137,13 @@ func (h *handle) FeedStatus() feed.Status {
 		grant.Conversion = conversion.id
 		grant.Errno = conversion.errno
 	}
+	sendsValue := h.sendsValueWithGrant(mode)
 	if n := h.currentNode(); n != nil {
 		grant.ValueSize = len(h.fs.rules.shownValue(n.Value, n.Invalid))
 		grant.IsValid = !n.Invalid
+		if sendsValue {
+			grant.Value = n.Value
+		}
 	}
 
 	// Check for a loss last, so that the token and the size were read under the lock.

@@ -94,26 +94,14 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
 	}
 	if h.hasOwnMode() {
-		h.warnOfFlockAfterWrite()
 		r.Mode = modes.convert
-		err := h.convert(c, r, false)
+		err := h.flockOwnMode(c, r)
 		if err == nil && in.Lk.Typ == syscall.F_UNLCK {
 			err = h.fs.host.EndPersistence(c, &h.lock)
 		}
 		return status(err, flockCall)
 	}
 	return status(h.flockPlain(c, r), flockCall)
-}
-
-// warnOfFlockAfterWrite logs a warning, once per mount, if a program calls flock(2) on a file that
-// it has already locked by opening it for writing. Scripts written for a local file system do this.
-func (h *handle) warnOfFlockAfterWrite() {
-	isLockedForWriting := h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.isWriteThrough
-	if isLockedForWriting && !h.fs.hasWarnedOfFlock.Swap(true) {
-		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
-			"open has already waited for the lock, so -n and -w have no effect; use a mount with the posix view, or lockfs run",
-			"path", h.fs.host.View().Path(h.ino))
-	}
 }
 
 // checkFlock returns an error if the handle lacks permission to take a new lock with flock(2). In

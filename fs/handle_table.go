@@ -4,6 +4,7 @@ import (
 	"math"
 	"sync"
 
+	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -239,9 +240,13 @@ func (f *FS) descriptorsOf(file process.File) (open []process.Descriptor) {
 func (f *FS) closeFile(file openFile) {
 	switch file := file.(type) {
 	case *handle:
+		f.unreadFiles.remove(file)
 		file.close()
 	case *dirHandle:
 		file.close(f)
+	case *feed.Feed:
+		f.channels.find(file).end()
+		file.Release()
 	case virtualfile.File:
 		file.Release()
 	}

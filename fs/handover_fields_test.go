@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/feed"
+	"github.com/lockfs/lockfs/fs/internal/follow"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/tests/support/handoverfields"
 )
@@ -23,6 +24,9 @@ func TestEveryFieldIsHandedOverOrListed(t *testing.T) {
 			reflect.TypeFor[virtualfile.Text](),
 			reflect.TypeFor[virtualfile.NoticeStream](),
 			reflect.TypeFor[feed.Feed](),
+			reflect.TypeFor[requestFile](),
+			reflect.TypeFor[memberFile](),
+			reflect.TypeFor[follow.Stream](),
 			reflect.TypeFor[controldir.CommandStream](),
 			reflect.TypeFor[controldir.SnapshotStream](),
 		},

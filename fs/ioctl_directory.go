@@ -54,7 +54,6 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 	n := v.Node(d.ino)
 	switch {
 	case !v.HasDirectoryDescriptorLocks():
-		// A reload could downgrade to version 0.3, which would never close the handle.
 		return nil, syscall.EOPNOTSUPP
 	case n == nil:
 		return nil, syscall.ESTALE

@@ -28,24 +28,10 @@ func (h *handle) ioctlHoldOptions(c *lockd.Call, payload, reply []byte) syscall.
 	switch t.Op {
 	case ioc.SetTerms:
 		return errno(h.setHoldOptions(c, t), lockCall)
-	case ioc.RemoveHoldDirectory:
-		return h.removeHoldDirectory(c)
+	case ioc.Reclaim, ioc.ReclaimLocalHold:
+		return errno(h.reclaim(c, t), lockCall)
 	}
-	return errno(h.reclaim(c, t), lockCall)
-}
-
-func (h *handle) removeHoldDirectory(c *lockd.Call) syscall.Errno {
-	dir := h.fs.host.View().Node(h.ino)
-	switch {
-	case h.fs.options.Restrictions.ReadOnly:
-		return syscall.EROFS
-	case dir == nil || !dir.Dir:
-		return 0
-	case !h.fs.permissions.MayMakeFilesIn(c, dir):
-		return syscall.EACCES
-	}
-	h.fs.host.RemoveHoldDirectory(c, h.ino)
-	return 0
+	return syscall.EINVAL
 }
 
 func (h *handle) setHoldOptions(c *lockd.Call, t ioc.Terms) error {

@@ -10,21 +10,10 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // ordinaryUser owns none of the files that a rig makes.
 const ordinaryUser = 1000
-
-func newRigAtNewestLevel(t *testing.T) *rig {
-	t.Helper()
-	r := newRig(t)
-	r.log.Command(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
-	if _, err := r.host.Barrier(nil); err != nil {
-		t.Fatal(err)
-	}
-	return r
-}
 
 // ioctlFile is an open file to which one user sends ioctls.
 type ioctlFile struct {
@@ -73,7 +62,7 @@ func (r *rig) chmodRoot(perm uint32) {
 
 // The host lock stays cached in EX, so the state would accept each of these updates.
 func TestUpdateNeedsEXOnTheDirectory(t *testing.T) {
-	r := newRigAtNewestLevel(t)
+	r := newRig(t)
 	dir := r.openForIoctls(r.lock, ".lock", 0)
 	r.wantStatus("lock", dir.lock(queue.EX), fuse.OK)
 	r.wantStatus("update under EX", dir.update("a"), fuse.OK)
@@ -84,7 +73,7 @@ func TestUpdateNeedsEXOnTheDirectory(t *testing.T) {
 }
 
 func TestUpdateNeedsSearchPermission(t *testing.T) {
-	r := newRigAtNewestLevel(t)
+	r := newRig(t)
 	r.chmodRoot(0o777)
 	dir := r.openForIoctls(r.lock, ".lock", ordinaryUser)
 	r.wantStatus("lock", dir.lock(queue.EX), fuse.OK)
@@ -94,7 +83,7 @@ func TestUpdateNeedsSearchPermission(t *testing.T) {
 }
 
 func TestEXOnStickyDirectoryOfAnotherUserMustBeBrief(t *testing.T) {
-	r := newRigAtNewestLevel(t)
+	r := newRig(t)
 	r.chmodRoot(0o1777)
 	dir := r.openForIoctls(r.lock, ".lock", ordinaryUser)
 	lockFor := func(ttl time.Duration) fuse.Status {
@@ -103,11 +92,12 @@ func TestEXOnStickyDirectoryOfAnotherUserMustBeBrief(t *testing.T) {
 	r.wantStatus("EX without a TTL", lockFor(0), fuse.EACCES)
 	r.wantStatus("EX for longer than the limit", lockFor(ioc.UpdateTTL+time.Second), fuse.EACCES)
 	r.wantStatus("EX up to the limit", lockFor(ioc.UpdateTTL), fuse.OK)
+	r.wantStatus("conversion to PR, which could end the TTL", dir.convert(queue.PR), fuse.EACCES)
 }
 
 // The posix view allows writes without a lock, but not invalidation.
 func TestInvalidationNeedsAWriteLock(t *testing.T) {
-	r := newRigAtNewestLevel(t)
+	r := newRig(t)
 	r.makeFile(r.posix, "a")
 	file := r.openForIoctls(r.posix, "a", 0)
 	r.wantStatus("invalidate without a lock", file.send(ioc.CmdInvalid, ioc.Token{}), fuse.EACCES)
@@ -118,7 +108,7 @@ func TestInvalidationNeedsAWriteLock(t *testing.T) {
 }
 
 func TestReaderCannotConvertToAFencedMode(t *testing.T) {
-	r := newRigAtNewestLevel(t)
+	r := newRig(t)
 	in := fuse.SetXAttrIn{InHeader: header(r.makeFile(r.lock, "a"), 0)}
 	r.wantStatus("set the fence", r.lock.SetXAttr(nil, &in, state.XattrFence, []byte("kill")), fuse.OK)
 	file := r.openForIoctls(r.lock, "a", ordinaryUser)

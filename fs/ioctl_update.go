@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"errors"
 	"syscall"
 
@@ -59,8 +60,7 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 
 // isBriefLockForUpdate reports whether to allow an EX lock on another user's sticky directory. Such
 // a lock is normally forbidden, but CmdUpdate requires it. The request must have a short TTL, and
-// the caller must be allowed to take PR on the directory. With PR, the caller could already block
-// all writers, so a brief EX gives it little extra power.
+// the caller must be allowed to create files in the directory, and to lock it as a reader.
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)
@@ -69,7 +69,7 @@ func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.
 	if !isPlainEX || !isBrief || !permission.IsSticky(dir) {
 		return false
 	}
-	if h.checkRequest(queue.PR, 0) != nil {
+	if h.checkRequest(queue.CR, 0) != nil {
 		return false
 	}
 	return v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.permissions.MayMakeFilesIn(c, dir)
@@ -126,6 +126,8 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 		return nil, 0, syscall.EPERM
 	case !h.fs.permissions.VisibilityOf(c).User.MaySearch(dir):
 		return nil, 0, syscall.EACCES
+	case dir.Ephemeral && v.HasKeyFiles(): // each value would vanish with its next lock
+		return nil, 0, syscall.EMEDIUMTYPE
 	}
 
 	op = &statepb.Update{Dir: dir.Ino, Perm: u.Perm, Uid: c.UID, Gid: c.GID}
@@ -151,7 +153,7 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 }
 
 func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, file ioc.FileUpdate) (*statepb.FileUpdate, syscall.Errno) {
-	if errno := f.checkName(dir.Ino, file.Name); errno != 0 {
+	if errno := cmp.Or(f.checkName(dir.Ino, file.Name), f.checkKeyName(dir.Ino, file.Name)); errno != 0 {
 		return nil, errno
 	}
 	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, permission.Read

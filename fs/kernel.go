@@ -18,6 +18,7 @@ type kernel interface {
 	AwaitEarlierRequests(ctx context.Context) error
 	CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool
 	InvalInode(node uint64, offset, length int64) error
+	DropSize(node uint64)
 	HasInode(node uint64) bool
 	AllowsDirectIOMmap() bool
 }
@@ -33,5 +34,6 @@ func (nullKernel) HasReservedMemory(uint64) bool                       { return 
 func (nullKernel) AwaitEarlierRequests(context.Context) error          { return nil }
 func (nullKernel) CatchUp(uint64, <-chan struct{}, time.Duration) bool { return false }
 func (nullKernel) InvalInode(uint64, int64, int64) error               { return nil }
+func (nullKernel) DropSize(uint64)                                     {}
 func (nullKernel) HasInode(uint64) bool                                { return false }
 func (nullKernel) AllowsDirectIOMmap() bool                            { return true }

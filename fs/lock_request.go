@@ -23,9 +23,17 @@ import (
 //   - The file has been unlinked, and can be locked only after the cluster agrees not to discard it
 //     (see retryWithRetention).
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
-	return f.retryWithRetention(c, r.Ino, func() error {
+	r.NotesLateGrant = r.Opens && f.isLockedByPlainOpen(l.File.Ino)
+	err := f.retryWithRetention(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
+	// An application may have claimed the name since checkRequest; see isMisnamedFileFree.
+	if err == nil && f.checkKeyFile(f.host.View().Node(r.Ino)) != 0 {
+		_ = f.host.EndPersistence(c, l) // if this fails, an orphan lock remains, as after any loss
+		f.host.Release(l)
+		return syscall.EINVAL
+	}
+	return err
 }
 
 // requestWithRetry runs the request callback, which requests or converts a lock. A program expects
@@ -127,17 +135,21 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 
 // checkRequest returns an error if the handle lacks permission for a lock request or conversion. A
 // read-only mount refuses persistent locks, adoptions, and locks whose release would delete an
-// ephemeral file.
+// ephemeral file. An existing lock on a misnamed key can still be adopted, and so released.
 func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
 		return syscall.EROFS
 	case !h.permissions.Includes(permission.ForRequest(mode, flags)):
 		return syscall.EACCES
+	case !h.permissions.Includes(permission.ForDirectory(mode, flags)) && h.fs.isDir(h.ino):
+		return syscall.EACCES
 	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode):
 		// A holder may always convert to a weaker mode.
 	case !h.mayLockAsReader(mode), flags&ioc.AltPR != 0 && !h.mayLockAsReader(queue.PR):
 		return syscall.EACCES
+	case flags&ioc.Adopt == 0 && h.fs.checkKeyFile(h.fs.host.View().Node(h.ino)) != 0:
+		return syscall.EINVAL
 	}
 	return nil
 }
@@ -206,6 +218,10 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 			return commitFailure{errno}
 		}
 		h.lentLoan().endUnderLock(c)
+		if awaitTermEnd := h.fs.host.EndTerm(&h.lock); awaitTermEnd != nil {
+			c.ParkOnce()
+			awaitTermEnd() // the holder must not read the value that it is about to lose
+		}
 	}
 
 	var err error
@@ -226,15 +242,20 @@ func (h *handle) releaseLock() {
 	f := h.fs
 	v := f.host.View()
 	n := v.Node(h.ino)
-	if h.lock.Mode() == queue.None || !isEphemeral(v, n) {
+	mayDeleteFile := v.IsEphemeral(n) || (v.MayBeEphemeral(n) && n.IsTermValue)
+	if h.lock.Mode() == queue.None || !mayDeleteFile {
 		f.host.Release(&h.lock)
 		return
 	}
 
 	// Register the operations before releasing, so that no request sees the file in between.
 	fileDone, dirDone := f.hostMounts.pendingOps.Start(n.Ino), f.hostMounts.pendingOps.Start(n.Parent)
+	var awaitTermEnd func()
+	if n.IsTermValue {
+		awaitTermEnd = f.host.EndTerm(&h.lock)
+	}
 	f.host.Release(&h.lock)
-	if h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.HasWaiters(n.Ino) {
+	if awaitTermEnd == nil && (h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.HasWaiters(n.Ino)) {
 		fileDone()
 		dirDone()
 		return
@@ -243,6 +264,9 @@ func (h *handle) releaseLock() {
 	f.background.Go(func() {
 		defer fileDone()
 		defer dirDone()
+		if awaitTermEnd != nil {
+			awaitTermEnd()
+		}
 		// The barrier is ordered after the commands that Release proposed. If it fails, there is no
 		// quorum, and we cannot know whether the file is deleted.
 		_, _ = f.host.Barrier(nil)

@@ -47,6 +47,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if h.fs.hasSharedMemoryConflict(h.ino, r) {
 		return fuse.EAGAIN
 	}
+	if err := h.prepareRangeAfterOpen(c, in, wait); err != nil {
+		return status(err, rangeCall)
+	}
 
 	if wait {
 		// waited is true if this request was already waiting before a reload. In that case, it must

@@ -61,9 +61,12 @@ func isLargeDir(view *state.View, dir uint64) bool {
 	return false
 }
 
-// OpenDir opens a directory. Unless the directory is large or ephemeral, the kernel caches its
-// listing until an entry changes.
+// OpenDir opens a directory. Unless the directory is large or has short-lived files, the kernel
+// caches its listing until an entry changes.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if st := f.refuseDirectoryFlock(in); st != fuse.OK {
+		return st
+	}
 	if nodeid.IsControl(in.NodeId) {
 		return f.openControlDir(cancel, in, out)
 	}
@@ -92,7 +95,7 @@ func (f *FS) mayCacheListing(dir *state.Node) bool {
 	if f.cacheTime() <= 0 || f.rules.hasDomains {
 		return false
 	}
-	return !dir.Ephemeral && !isLargeDir(f.host.View(), dir.Ino)
+	return !dir.HasShortLivedFiles() && !isLargeDir(f.host.View(), dir.Ino)
 }
 
 // ReadDir lists a directory. It omits the virtual names: .lockfs, aliases and .lock. A real file
@@ -118,7 +121,7 @@ func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryL
 		}
 		n := view.Node(e.Ino)
 		isStillAtName := n != nil && n.Parent == in.NodeId && n.HasName(e.Name)
-		if isStillAtName && !isEphemeral(view, n) {
+		if isStillAtName && !view.MayBeEphemeral(n) {
 			f.fillEntry(entry, n.Ino, n)
 		}
 		return true

@@ -66,7 +66,7 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	var latest []byte
 	if n := h.currentNode(); n != nil {
 		latest = h.fs.rules.shownValue(n.Value, n.Invalid)
-	} else if relation := h.relationOf(in); relation != readcursor.Continues && relation != readcursor.SeeksBack {
+	} else if relation := h.relationOf(in); relation == readcursor.Unrelated || relation == readcursor.FollowsEOF {
 		return 0, fuse.Status(syscall.ESTALE)
 	}
 	if h.fs.rules.isWriteThrough {

@@ -91,9 +91,9 @@ type restrictedFS struct {
 // fileSystem returns the file system that the mount's request loop should call.
 func (f *FS) fileSystem() fuse.RawFileSystem {
 	if f.options.Restrictions == (Restrictions{}) {
-		return f.dispatcher()
+		return f.withDefaultFence(f.dispatcher())
 	}
-	return restrictedFS{f.dispatcher(), &f.options.Restrictions}
+	return f.withDefaultFence(restrictedFS{f.dispatcher(), &f.options.Restrictions})
 }
 
 // userReplacer returns the function that squashes the user of each request, or nil if the mount
@@ -140,6 +140,9 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
 	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
 		return nil, fuse.OK
+	}
+	if isStandIn(node) {
+		return nil, r.refuseStandIn(h)
 	}
 	if !r.canStat(h, node) {
 		return nil, fuse.EACCES
@@ -267,6 +270,11 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 		return fuse.EACCES
 	}
 
+	alias, _ := r.aliases.Get(in.NodeId)
+	if alias.isForRequests() {
+		return r.checkPermission(&in.InHeader, alias.target.dir, permExecute) // each request checks the rest
+	}
+
 	need := [4]uint32{permRead, permWrite, permRead | permWrite, permRead | permWrite}[in.Flags&syscall.O_ACCMODE]
 	if in.Flags&syscall.O_TRUNC != 0 {
 		need |= permWrite
@@ -275,7 +283,7 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 		return readOnlyStatus
 	}
 
-	if alias, _ := r.aliases.Get(in.NodeId); alias.Create {
+	if alias.Create {
 		return r.checkPermission(&in.InHeader, alias.target.dir, permExecute) // OPEN checks the rest
 	}
 	a, st := r.attrOf(&in.InHeader, in.NodeId)

@@ -87,7 +87,7 @@ func (f *FS) changeSlotCount(c *lockd.Call, ino uint64, command *statepb.Command
 func (f *FS) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) error {
 	count := controldir.SlotCountIn(dir, state.XattrSlots)
 	recorded := controldir.SlotCountIn(dir, controldir.FormerSlotsXattr)
-	// Without a record, an older daemon may have lowered the number before, so it must stay unknown.
+	// Without a record, the number may have been higher before, so it must stay unknown.
 	staysUnknown := recorded == 0 && newCount > 0
 	if staysUnknown || count <= max(newCount, recorded) {
 		return nil

@@ -15,6 +15,16 @@ import (
 // mount view, each write is committed immediately.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file := f.handles.get(in.Fh)
+	if requests, ok := file.(*requestFile); ok {
+		n, errno := requests.write(f.channelCall(&in.InHeader), data)
+		return uint32(n), fuse.Status(errno)
+	}
+	if member, ok := file.(*memberFile); ok {
+		if errno := member.write(f.channelCall(&in.InHeader), data); errno != 0 {
+			return 0, fuse.Status(errno)
+		}
+		return uint32(len(data)), fuse.OK
+	}
 	if w, ok := file.(virtualfile.WritableFile); ok {
 		n, errno := w.Write(data)
 		return uint32(n), fuse.Status(errno)
@@ -29,6 +39,9 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 
 	if errno := h.checkWrite(writeOwner(in)); errno != 0 {
 		return 0, fuse.Status(errno)
+	}
+	if errno := h.checkRingWrite(in, len(data)); errno != 0 {
+		return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
 	}
 	if in.Uid != 0 {
 		if errno := f.dropSetIDBits(f.call(&in.InHeader, nil), h.ino); errno != 0 {
@@ -57,6 +70,9 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	}
 
 	writer := writebuffer.Writer{Owner: writeOwner(in), IsMapping: in.WriteFlags&fuse.WRITE_LOCKOWNER == 0}
+	if errno := h.proveQuorumForWrite(cancel, in); errno != 0 {
+		return 0, h.refuseWrite(writer, errno)
+	}
 	st := h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
 		switch {
 		case atEnd:
@@ -185,6 +201,7 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
 	}
+	h.endWriteRun(in)
 	writer := writebuffer.Writer{Owner: resizeOwner(in), IsMapping: in.Valid&fuse.FATTR_LOCKOWNER == 0}
 	return h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
 		if in.Size > uint64(len(e.Current.Value)) {
@@ -204,6 +221,7 @@ func resizeOwner(in *fuse.SetAttrIn) uint64 {
 
 // resizeUnbuffered handles ftruncate(2) in a write-through mount view.
 func (h *handle) resizeUnbuffered(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
+	h.endWriteRun(in)
 	owner := resizeOwner(in)
 	return status(h.commitUnbuffered(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), treeCall)
 }

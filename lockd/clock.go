@@ -26,6 +26,9 @@ func bootTime() int64 {
 	return mono + o.boot
 }
 
+// bootTimeSlowness returns the fraction of real time that bootTime is currently losing.
+func bootTimeSlowness(now int64) float64 { return slewMeter.Measure(time.Duration(now)).Slowness }
+
 // bootTimeOffset returns CLOCK_BOOTTIME minus time.Since(clockStart). It retries if the thread was
 // paused between reading the two clocks, because the result would be too large. Correcting that
 // error later would set the lease clock back, and so let a lease last too long.
@@ -56,6 +59,7 @@ type clockOffset struct{ wall, boot int64 }
 var (
 	clockStart   = time.Now()
 	clockOffsets atomic.Pointer[clockOffset]
+	slewMeter    boottime.SlewMeter
 )
 
 func readBootTime() int64 { return int64(boottime.Now()) }

@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 // testCore lets a test run one component without a Host. The test applies the log entries.
@@ -33,7 +34,7 @@ func newTestCore() testCore {
 			stopped: make(chan struct{}),
 			phase:   phaseRunning,
 		},
-		state: state.New(),
+		state: statetest.New(),
 	}
 	c.view.Store(c.state.View())
 	return c

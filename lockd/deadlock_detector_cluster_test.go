@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // many is a test cluster of several hosts, each with its own fake processes. A process counts as
@@ -26,15 +27,12 @@ type many struct {
 // hosts runs a test with n hosts in fake time.
 func hosts(t *testing.T, n int, f func(m *many)) {
 	t.Helper()
-	hostsAtFirstLevel(t, n, func(m *many) {
-		m.raiseLevel()
-		f(m)
-	})
+	hostsAtLevel(t, state.NewestLevel, n, f)
 }
 
-func hostsAtFirstLevel(t *testing.T, n int, f func(m *many)) {
+func hostsAtLevel(t *testing.T, level uint32, n int, f func(m *many)) {
 	t.Helper()
-	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
+	bubbleAtLevel(t, level, lockd.Config{}, func(r *rig) {
 		m := &many{rig: r, hosts: []*lockd.Host{r.h}, members: []*lockdtest.Member{r.m}, procs: []*processes{r.procs}}
 		r.procs.strict = true
 		for i := 1; i < n; i++ {

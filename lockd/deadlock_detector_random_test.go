@@ -397,10 +397,11 @@ func (c *crowd) describe() (text string) {
 // randomRun runs one simulation for 30 s of fake time, and returns the number of deadlocks.
 func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	hostsAtFirstLevel(t, 1+int(seed%3), func(m *many) {
-		if seed%4 != 0 {
-			m.raiseLevel()
-		}
+	level := uint32(state.NewestLevel)
+	if seed%4 == 0 {
+		level = state.FirstLevel
+	}
+	hostsAtLevel(t, level, 1+int(seed%3), func(m *many) {
 		c := &crowd{many: m, ordered: ordered, end: time.Now().Add(20 * time.Second), stuck: map[int]time.Time{}, over: make(chan struct{})}
 		c.dir = m.make("/d/")
 		c.inos = append(c.inos, c.dir, m.make("/d/a"), m.make("/d/b"), m.make("/d/c"), m.make("/y"), m.make("/r"))

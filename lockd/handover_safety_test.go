@@ -22,7 +22,6 @@ func inNewAndRestoredCluster(t *testing.T, test func(*rig)) {
 			r := &rig{T: t, log: lockdtest.NewFrom(restored), procs: newProcesses()}
 			t.Cleanup(r.log.Close)
 			r.h, r.m = r.start(lockd.Config{})
-			r.raiseLevel()
 			if r.h.View().TokenBase() == 0 {
 				t.Fatal("the restored cluster's tokens have no offset")
 			}

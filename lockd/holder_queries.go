@@ -5,7 +5,6 @@ package lockd
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -81,17 +80,50 @@ func (q *holderQueries) ask(c *Call, ino uint64) {
 			queries.Go(func() { answers[i] = q.askSession(session, ino) })
 		}
 		queries.Wait()
-		q.keepAnswer(ino, slices.Concat(answers...), askedAt)
+		locks := slices.Concat(answers...)
+		for i := range locks {
+			locks[i].Flags &^= refusableFlag // listings do not show it
+		}
+		q.keepAnswer(ino, locks, askedAt)
 		if len(q.unreportedLocks(q.View(), ino)) > 0 {
 			return
 		}
 	}
 }
 
-// sessionsToAsk returns the other sessions that have a host lock on the resource, but have reported
-// no holder. It adds those that have just named one, because it may have left since.
-func (q *holderQueries) sessionsToAsk(ino uint64) (sessions []uint64) {
+// findRemoteHolders asks the other hosts in turn, whatever they have reported, and returns the first
+// answer that names a holder.
+func (q *holderQueries) findRemoteHolders(ino uint64) []LockInfo {
+	for _, session := range q.sessionsWithHostLock(q.View(), ino) {
+		if locks := q.askSession(session, ino); len(locks) > 0 {
+			return locks
+		}
+	}
+	return nil
+}
+
+// awaitSessions implements Host.AwaitHostsWithLock.
+func (q *holderQueries) awaitSessions(c *Call, ino uint64) bool {
 	v := q.View()
+	for x := range v.HostLocks(ino) {
+		if x.Session == state.OrphanHolder || x.Session == q.session.loadID() || x.Mode <= queue.NL {
+			continue
+		}
+		c.ParkOnce()
+		err := q.callSession(x.Session, func(ctx context.Context) error {
+			_, err := q.cfg.Log.FindWriter(ctx, v.HostOf(x.Session), WriterQuery{Ino: ino, Session: x.Session, Index: v.Index()})
+			return err
+		})
+		if err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// sessionsWithHostLock returns the other sessions that may have a holder, and are not known to be
+// silent.
+func (q *holderQueries) sessionsWithHostLock(v *state.View, ino uint64) (sessions []uint64) {
 	n := v.Node(ino)
 	if n == nil {
 		return nil
@@ -106,6 +138,14 @@ func (q *holderQueries) sessionsToAsk(ino uint64) (sessions []uint64) {
 			break
 		}
 	}
+	return sessions
+}
+
+// sessionsToAsk returns the other sessions that have a host lock on the resource, but have reported
+// no holder. It adds those that have just named one, because it may have left since.
+func (q *holderQueries) sessionsToAsk(ino uint64) []uint64 {
+	v := q.View()
+	sessions := q.sessionsWithHostLock(v, ino)
 	if len(sessions) == 0 || len(q.answeredLocks(ino)) > 0 {
 		return sessions
 	}
@@ -144,7 +184,7 @@ func (q *holderQueries) callSession(session uint64, call func(context.Context) e
 	ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
 	defer cancel()
 	err := call(ctx)
-	if err != nil && !errors.Is(err, ErrOlderVersion) {
+	if err != nil {
 		q.log.Debug("cannot ask for the holders of a lock", "host", q.View().HostOf(session), "err", err)
 		q.noteSilence(session)
 	}

@@ -12,7 +12,6 @@
 package lockd
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -88,7 +87,7 @@ func (w *shownWriters) note(ino uint64, before ShownWriter, writer *LockInfo, no
 	switch {
 	case writer != nil && writer.Token > latest.Token:
 		latest = ShownWriter{Token: writer.Token}
-		if !writer.IsLocal && !writer.IsOrphan() && writer.reportID == 0 {
+		if !writer.IsLocal && !writer.IsOrphan() && !writer.IsMember() && writer.reportID == 0 {
 			latest.unreported = new(*writer)
 		}
 	case latest.Token == 0, !isUnchanged:
@@ -161,8 +160,6 @@ func (q *holderQueries) replaceFormerWriters(c *Call, v *state.View, n *state.No
 func (q *holderQueries) askForSuccessor(v *state.View, n *state.Node, former *LockInfo, shown ShownWriter) *LockInfo {
 	writer, err := q.askForWriter(v, n, *former)
 	switch {
-	case errors.Is(err, ErrOlderVersion) && former.Token == shown.Token:
-		return former // its host can never confirm it
 	case err != nil:
 		return shown.inPlaceOf(v, former)
 	case writer == nil:

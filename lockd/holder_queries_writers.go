@@ -9,15 +9,14 @@
 //   - the view includes that commit, which rules out a predecessor's value, and
 //   - the lock was still held after the view was taken, which rules out a successor's.
 //
-// The second condition takes a round trip for each new value, so a caller has to ask for it. The
-// packages of 0.10 read the status until it shows the same generation twice, and with a busy writer
-// they would never finish.
+// The second condition takes a round trip for each new value, so a caller has to ask for it.
+// Otherwise a program that reads the status until it shows the same generation twice would never
+// finish while the writer is busy.
 
 package lockd
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"time"
 
@@ -52,12 +51,6 @@ type Authorship struct {
 	UsedAt     int64
 }
 
-// seemsCommittedSince goes by wall clocks, which is all that there is for a lock that was granted
-// by a daemon before version 0.11.
-func seemsCommittedSince(n *state.Node, grantedAt time.Time) bool {
-	return n.Generation != 0 && n.Mtime >= grantedAt.UnixNano()
-}
-
 // checkWriter returns the lock to list in place of another host's writer, or nil for none, and
 // whether n's value in v was committed during that lock.
 func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockInfo, isSync bool) (writer *LockInfo, isAuthor bool) {
@@ -67,8 +60,6 @@ func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockIn
 
 	writer, err := q.askForWriter(v, n, *listed)
 	switch {
-	case errors.Is(err, ErrOlderVersion):
-		return listed, seemsCommittedSince(n, listed.Since)
 	case err != nil:
 		known, _ := q.findAuthorship(n, listed.Token, isSync) // another caller may have had an answer
 		return listed, known.IsAuthor
@@ -121,8 +112,6 @@ func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *LockIn
 	writer, err := q.cfg.Log.FindWriter(ctx, listed.Host, WriterQuery{Ino: n.Ino, Session: listed.session, Index: v.Index()})
 	if writer != nil {
 		q.keepAuthorship(n.Ino, Authorship{Token: writer.Token, Generation: n.Generation, IsAuthor: writer.hasCommitIn(n)})
-	} else if errors.Is(err, ErrOlderVersion) {
-		q.keepAuthorship(n.Ino, Authorship{Token: listed.Token, Generation: n.Generation, IsAuthor: seemsCommittedSince(n, listed.Since)})
 	}
 	return writer, err
 }

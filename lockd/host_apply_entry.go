@@ -49,6 +49,7 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 		}
 	}
 
+	h.holders.NoteView(view)
 	h.proposer.noteHandled(index)
 	h.unlock()
 }
@@ -84,6 +85,11 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 		}
 	case state.ValueCommitted:
 		h.noteCommit(c)
+	case state.XattrChanged:
+		if c.Name == state.XattrFence {
+			h.guardAllLocks()
+			h.holders.ApplyOptOut(c.Ino)
+		}
 	case state.SeqGap:
 		h.proposer.resendAll(c.Session)
 	case state.SessionOpened:
@@ -118,8 +124,6 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.proposer.hurryLazyReleases()
 			h.ticker.tickFast()
 		}
-	case state.OrphanLockExpired:
-		h.nodeChanger.handleExpiredLock(c.Ino, at)
 	case state.CycleSuspected:
 		h.deadlocks.startConfirming(c.ID)
 	case state.DeadlockFound:

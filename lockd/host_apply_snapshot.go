@@ -53,6 +53,8 @@ func (h *Host) HandleSnapshot(view *state.View) {
 	h.table.RestoreView(view)
 	h.restoreSessions(own, applyContext{oldView: old, view: view})
 	h.deadlocks.restore(view)
+	h.holders.NoteView(view)
+	h.guardAllLocks()
 	h.proposer.noteHandled(view.Index())
 
 	h.remoteNotices.noteAllResults()

@@ -4,9 +4,9 @@ package lockd
 
 import (
 	"bytes"
-	"cmp"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -18,16 +18,10 @@ import (
 // cmd.Op must be set. cmd.Session and cmd.Seq are ignored, and a zero timestamp means the current
 // time. The caller may reuse cmd as soon as Execute returns.
 func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
-	if ino := cmp.Or(cmd.GetSetAttr().GetIno(), cmd.GetSetXattr().GetIno()); ino != 0 {
-		if err := h.nodeChanger.keepHoldDirectory(c, ino); err != nil {
-			return Result{}, err
-		}
-	}
-
 	limits := waitLimits{timeout: h.cfg.OpTimeout}
 	switch cmd.Op.(type) {
-	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier:
-		// These commands can precede a lock request.
+	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier, *statepb.Command_Register:
+		// These commands can precede a lock request, or stand for one.
 		limits.abortsIfCallerDies = true
 	}
 
@@ -42,6 +36,13 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 		}
 	}
 	return h.proposer.execute(c, cmd, x, limits)
+}
+
+// Submit proposes a command without waiting for it. If the session ends first, the command is sent
+// again in the next one. It is dropped if the host is closing.
+func (h *Host) Submit(cmd *statepb.Command) {
+	cmd.TimeUnixNs = h.wallTime().UnixNano()
+	_, _ = h.proposer.submit(&pendingCommand{Body: pending.EncodeCommand(cmd)})
 }
 
 // Barrier blocks until this host has applied every entry that was committed before the call, so a

@@ -109,22 +109,31 @@ func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal err
 // then wakes the requester. The request cannot be withdrawn in the meantime.
 func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	w := l.wait
-	switch {
-	case !l.entry.IsHeld(): // a table.Lost event follows
-		return
-	case w.interrupted != nil: // the guard might kill a process that never claims the grant
-		h.undoGrant(l, ErrInterrupted)
+	if !h.delayGrant(l) {
 		return
 	}
-
-	w.fence.isPending = true
 	l.ensureRare().isAdopting = w.fence.isAdoption
-	w.markActive()
-	h.reporter.removeWait(&w.report)
 	x := h.describeLockHolder(l, l.entry.Mode)
 	x.Token = l.entry.Token
 	x.Requested = cmp.Or(time.Duration(w.report.since), x.Requested)
 	h.holders.Register(x, fencedGrant{host: h, lock: l, wait: w, isConversion: isConversion})
+}
+
+// delayGrant keeps the requester of a newly granted lock waiting for the guard. It returns false if
+// there is no grant to wait for after all.
+func (h *Host) delayGrant(l *Lock) bool {
+	w := l.wait
+	switch {
+	case !l.entry.IsHeld(): // a table.Lost event follows
+		return false
+	case w.interrupted != nil: // the guard might kill a process because of a grant that nobody claims
+		h.undoGrant(l, ErrInterrupted)
+		return false
+	}
+	w.fence.isPending = true
+	w.markActive()
+	h.reporter.removeWait(&w.report)
+	return true
 }
 
 // fenceWait describes a grant that is delayed until the guard has been told about the holder. See

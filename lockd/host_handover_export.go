@@ -144,6 +144,7 @@ func (h *Host) Resume() {
 // Abandon permanently stops a suspended host whose session the new daemon has taken over. The host
 // proposes nothing more, and all further operations fail.
 func (h *Host) Abandon() {
+	h.holders.Retire()
 	h.closeOnce.Do(func() {
 		h.phase = phaseClosed
 		h.proposer.abandon()
@@ -161,6 +162,7 @@ func (h *Host) Export() Handover {
 		LastOrder:    h.lastOrder,
 		Leaving:      make(map[uint64][]LockHandover),
 		FencedRanges: h.holders.ExportRanges(),
+		Roster:       h.holders.ExportRoster(),
 		Members:      h.members.Export(),
 	}
 	h.session.exportTo(&x)
@@ -178,7 +180,9 @@ func (h *Host) Export() Handover {
 			x.Leaving[t.Ino] = append(x.Leaving[t.Ino], l.Export())
 		case l.wait == nil:
 		case !l.async:
-			x.Waits = append(x.Waits, WaitHandover{Thread: l.wait.tid, Ino: t.Ino, Since: l.wait.report.since, ReportID: l.wait.report.id})
+			x.Waits = append(x.Waits, WaitHandover{
+				Thread: l.wait.tid, Ino: t.Ino, Since: l.wait.report.since, ReportID: l.wait.report.id, IsLate: l.lateGrant().IsLate,
+			})
 		}
 	}
 	h.ranges.exportTo(&x)

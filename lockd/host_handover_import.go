@@ -70,6 +70,7 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	h.members.Import(x.Members)
 	h.ranges.importFrom(&x)
 	h.holders.ImportRanges(x.FencedRanges)
+	h.holders.ImportRoster(x.Roster)
 	h.lastOrder = x.LastOrder
 
 	h.reload = newReloadState(x.Waits)
@@ -94,6 +95,7 @@ func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 
 func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.lost.Store(x.Lost)
+	h.holders.ImportEntry(&l.records, x.Records)
 	if x.Grace != 0 {
 		l.ensureRare().grace = x.Grace
 		l.rare.isLeader = x.IsLeader
@@ -109,6 +111,13 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.entry.OutlivesName = l.OutlivesName
 	l.tgid = x.Process
 	l.entry.Task = x.Task
+	if x.ValueKind != OrdinaryValue {
+		l.setValueKind(x.ValueKind)
+		l.rare.hasTermValue = x.HasTermValue
+	}
+	if x.LateGrant.IsLate {
+		l.ensureRare().lateGrant = x.LateGrant
+	}
 	if x.Unseen != 0 {
 		l.ensureRare().pseudoPID = x.Unseen
 	}
@@ -177,7 +186,9 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 
 	l.mode.Store(uint32(l.entry.Mode))
 	l.token.Store(l.entry.Token)
-	h.importFirstCommit(l, &x)
+	if x.FirstCommit != 0 {
+		l.noteCommit(x.FirstCommit)
+	}
 	l.reportID = x.ReportID
 	if l.reportID == 0 {
 		h.reporter.addLock(l)
@@ -242,6 +253,9 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 		h.reporter.resumeReport(&l.wait.report, f)
 		if !l.entry.IsHeld() {
 			l.entry.Since = f.Since
+		}
+		if f.IsLate && r.NotesLateGrant {
+			l.ensureRare().lateGrant.IsLate = true
 		}
 		if r.Wait > 0 {
 			r.Wait = max(1, r.Wait-time.Duration(h.cfg.Now()-f.Since))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -28,7 +29,7 @@ func (r *rig) mustFail(err, want error) {
 }
 
 func TestHoldOptionsRequireFormatLevel(t *testing.T) {
-	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
+	bubbleAtLevel(t, state.TimedLockLevel-1, lockd.Config{}, func(r *rig) {
 		ino := r.make("/a")
 		r.mustFail(r.h.SetHoldOptions(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
 		r.mustFail(r.h.ReclaimHold(call(1), new(lockd.Lock), lockd.HoldClaim{Ino: ino}), lockd.ErrFormatLevel)

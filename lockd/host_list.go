@@ -67,6 +67,9 @@ func (h *Host) EachLockMode(ino uint64, f func(mode, wanted queue.Mode, token ui
 	for p := range v.OrphanLocks(ino) {
 		f(p.Mode, queue.None, p.Token)
 	}
+	for _, m := range h.withMember(nil, ino) {
+		f(m.Mode, queue.None, m.Token)
+	}
 	for r := range v.Reports(ino) {
 		switch {
 		case !isOfOtherHost(v, r, own):
@@ -103,6 +106,9 @@ func (h *Host) hasLock(ino uint64, isWaiting bool) bool {
 
 	v := h.View()
 	if !isWaiting {
+		if n := v.Node(ino); n != nil && n.Member.HoldsName() {
+			return true
+		}
 		for p := range v.PersistentLocks(ino) {
 			if p.Session != own { // for our own locks, the table is more up to date
 				return true
@@ -153,6 +159,11 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 	}
 	for p := range v.AllPersistentLocks() {
 		f(p.Ino, true, false)
+	}
+	for n := range v.MemberFiles() {
+		if n.Member.HoldsName() {
+			f(n.Ino, true, false)
+		}
 	}
 	for ino := range v.RangeFiles() {
 		held, waits := v.RangeUse(ino)

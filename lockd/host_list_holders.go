@@ -5,19 +5,24 @@ package lockd
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // AskForHolders asks the hosts that may have unreported locks on a resource, so that [Lister.Locks]
-// and [Host.EachLockMode] include those locks. For a host that does not answer in time or is too
-// old, they go by its reports alone.
+// and [Host.EachLockMode] include those locks. For a host that does not answer in time, they go
+// by its reports alone.
 func (h *Host) AskForHolders(c *Call, ino uint64) {
 	if h.CheckLease() == nil {
 		h.holderQueries.ask(c, ino)
 	}
+}
+
+// AwaitHostsWithLock waits until the hosts that could grant a resource from their caches have applied
+// every entry that this host has. It returns false if one of them does not answer in time.
+func (h *Host) AwaitHostsWithLock(c *Call, ino uint64) bool {
+	return h.holderQueries.awaitSessions(c, ino)
 }
 
 // LocalHolders answers another host's AskForHolders, oldest lock first. It omits persistent locks,
@@ -40,7 +45,11 @@ func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error)
 		l := t.User.(*Lock)
 		hasHolder := l.isHeldByProgram() || l.termination() != nil
 		if hasHolder && t.Flags&queue.Persistent == 0 {
-			infos = append(infos, h.lockInfo(t, base))
+			info := h.lockInfo(t, base)
+			if h.lateGrants.mayBeRefused(l) {
+				info.Flags |= refusableFlag
+			}
+			infos = append(infos, info)
 		}
 	}
 	h.unlock()
@@ -148,19 +157,5 @@ func (h *Host) writerOf(ino uint64) (writer *Lock) {
 func (h *Host) noteCommit(c *state.Change) {
 	if l := h.writerOf(c.Ino); l != nil {
 		l.noteCommit(c.Generation)
-	}
-}
-
-// importFirstCommit restores what the previous daemon knew about the commits during l.
-func (h *Host) importFirstCommit(l *Lock, x *LockHandover) {
-	if x.FirstCommit != 0 {
-		l.noteCommit(x.FirstCommit)
-	}
-	if x.TracksCommits || !l.entry.Mode.Writes() {
-		return
-	}
-	grantedAt := h.bootWallTime().Add(time.Duration(l.entry.Since))
-	if n := h.View().Node(l.entry.Ino); n != nil && seemsCommittedSince(n, grantedAt) {
-		l.noteCommit(n.Generation)
 	}
 }

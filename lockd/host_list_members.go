@@ -8,19 +8,21 @@ import (
 	"context"
 	"errors"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/members"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A Member is the holder of the PW or EX lock during which a file's value was committed. The zero
-// value means that the file has none.
+// A Member is a file's registered member (see lockd/state/member.go), or else the holder of the PW
+// or EX lock during which its value was committed. The zero value means that the file has none.
 type Member struct {
-	Host  string
-	PID   uint32 // 0 if the process is in a PID namespace that its daemon cannot see
-	Token uint64
+	Host   string
+	PID    uint32 // 0 if the process is in a PID namespace that its daemon cannot see
+	Token  uint64
+	IsAway bool
 }
 
 type (
@@ -55,10 +57,14 @@ func (s MemberSearch) Find(c *Call, files []*state.Node, isSync bool) []Member {
 	var local, remote []int // positions in files
 	var localInos []uint64
 	request := members.Request{View: s.View, WatchedSince: s.watchedSince, IsSync: isSync}
+	found := make([]Member, len(files))
 	for i, n := range files {
-		switch session := writingSession(s.View, n); session {
-		case 0:
-		case s.session:
+		switch m, session := n.Member, writingSession(s.View, n); {
+		case n.IsInMaintenance():
+		case m != nil:
+			found[i] = Member{Host: m.Host, PID: m.PID, Token: m.Token, IsAway: m.IsAway()}
+		case session == 0:
+		case session == s.session:
 			local = append(local, i)
 			localInos = append(localInos, n.Ino)
 		default:
@@ -67,7 +73,6 @@ func (s MemberSearch) Find(c *Call, files []*state.Node, isSync bool) []Member {
 		}
 	}
 
-	found := make([]Member, len(files))
 	for i, w := range s.host.members.Find(request) {
 		if file := request.Files[i]; w.HasWritten(file.Node) {
 			found[remote[i]] = Member{Host: s.View.HostOf(file.Session), PID: w.PID, Token: w.Token}
@@ -79,6 +84,35 @@ func (s MemberSearch) Find(c *Call, files []*state.Node, isSync bool) []Member {
 		}
 	}
 	return found
+}
+
+// DependsOnLock reports whether Find's result for n can change without a log entry about n.
+func (s MemberSearch) DependsOnLock(n *state.Node) bool {
+	return n.Member == nil && writingSession(s.View, n) != 0
+}
+
+// withMember appends a file's registered member to a listing of its locks, as an EX lock, if it
+// holds its name.
+func (h *Host) withMember(infos []LockInfo, ino uint64) []LockInfo {
+	n := h.View().Node(ino)
+	if n == nil || !n.Member.HoldsName() {
+		return infos
+	}
+	m := n.Member
+	return append(infos, LockInfo{
+		Ino: ino, Host: m.Host, Mode: queue.EX, PID: m.PID, Tgid: m.PID, UID: m.UID, Comm: m.Comm, Since: time.Unix(0, m.Since),
+		Token: m.Token, FirstCommit: n.Generation, memberFile: n,
+	})
+}
+
+// revokeMember removes the member of a file from a listing. Its process will register again.
+func (h *Host) revokeMember(c *Call, n *state.Node) error {
+	op := &statepb.Unregister{Parent: n.Parent, Name: []byte(n.Name), Id: n.Member.ID}
+	_, err := h.Execute(c, &statepb.Command{Op: &statepb.Command_Unregister{Unregister: op}})
+	if errors.Is(err, state.NotFound) {
+		return ErrNotHeld
+	}
+	return err
 }
 
 // writingSession returns the session that may have a member for n, or 0. A host lock precedes every
@@ -147,32 +181,5 @@ func (h *Host) localWriters(inos []uint64) []Writer {
 
 // askForWriters implements members.Config.Ask.
 func (h *Host) askForWriters(ctx context.Context, host string, q WritersQuery) ([]Writer, error) {
-	writers, err := h.cfg.Log.FindWriters(ctx, host, q)
-	if errors.Is(err, ErrOlderVersion) {
-		return h.askForEachWriter(ctx, host, q)
-	}
-	return writers, err
-}
-
-// askForEachWriter asks a host of version 0.11, which answers for one file at a time.
-func (h *Host) askForEachWriter(ctx context.Context, host string, q WritersQuery) ([]Writer, error) {
-	writers := make([]Writer, len(q.Inos))
-	calls, ctx := errgroup.WithContext(ctx)
-	calls.SetLimit(maxHolderQueries)
-	for i, ino := range q.Inos {
-		calls.Go(func() error {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			l, err := h.cfg.Log.FindWriter(ctx, host, WriterQuery{Ino: ino, Session: q.Session, Index: q.Index})
-			if l != nil {
-				writers[i] = Writer{Token: l.Token, FirstCommit: l.FirstCommit, PID: cmp.Or(l.Tgid, l.PID)}
-			}
-			return err
-		})
-	}
-	if err := calls.Wait(); err != nil {
-		return nil, err
-	}
-	return writers, nil
+	return h.cfg.Log.FindWriters(ctx, host, q)
 }

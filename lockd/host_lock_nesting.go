@@ -48,8 +48,9 @@ func (h *Host) scheduleSharedOvertake(l *Lock) {
 }
 
 // pauseKey reports whether l's request must be queued as if its process had no other locks. That
-// applies to requests for keys, whose alias names a task. Older packages name none, and their keys
-// are recognized by being exempt from deadlock detection. An ioctl that names a task is a lock by path.
+// applies to requests for keys, whose alias names a task. The recipe in applications.md names none, and
+// its keys are recognized by being exempt from deadlock detection. An ioctl that names a task is a
+// lock by path.
 func (h *Host) pauseKey(l *Lock, r *Request, own table.OwnLocks) bool {
 	isKeyWithoutTask := r.Task == 0 && r.Flags&queue.NoDlckWt != 0
 	isKey := (r.HasAliasTask || isKeyWithoutTask) && !l.entry.IsHeld()

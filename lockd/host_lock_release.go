@@ -6,6 +6,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/internal/holders"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // Release releases a lock, or withdraws its waiting request, and never blocks. A persistent lock
@@ -24,10 +25,15 @@ func (h *Host) Release(l *Lock) {
 	}
 	if l.entry.IsHeld() {
 		h.noteRelease(l)
+		h.endTerm(l)
 	}
 
-	var end *holders.Termination
-	switch {
+	var end, endByDefault *holders.Termination
+	switch hold := h.holders.EndHold(&l.records); {
+	case hold != nil: // a holder that the guard is terminating has died, but others may be left
+		endByDefault = h.startTermination(l)
+		endByDefault.AwaitGuard(hold)
+		endByDefault.NoteClosed()
 	case l.fencedHolder() != nil:
 		end = h.startTermination(l)
 	case l.termination() != nil:
@@ -40,6 +46,9 @@ func (h *Host) Release(l *Lock) {
 	l.lost.Store(false)
 	if end != nil {
 		h.holders.Release(end)
+	}
+	if endByDefault != nil {
+		h.holders.Terminate(endByDefault, roster.SessionLost.String())
 	}
 	h.unlock()
 }
@@ -70,6 +79,7 @@ func (h *Host) revokeLock(l *Lock, why string) {
 		if l.invalidatesOnLoss() {
 			h.invalidateValueUnderLock(l)
 		}
+		h.endTerm(l)
 		h.markLost(l, h.lockNotice(notice.Lost, l), why)
 	}
 }
@@ -82,8 +92,10 @@ func (h *Host) markLost(l *Lock, n notice.Notice, why string) {
 		h.counts.HoldTimes.add(h.cfg.Now() - l.entry.Since)
 	}
 	var end *holders.Termination
-	if l.isTerminatedOnLoss() || l.needsNoticeTime() {
+	hold := h.holders.LoseHold(&l.records, h.holders.CauseOf(why))
+	if hold != nil || l.isTerminatedOnLoss() || l.needsNoticeTime() {
 		end = h.startTermination(l)
+		end.AwaitGuard(hold)
 	} else if l.entry.IsHeld() {
 		h.releaseOrOrphan(l)
 	}

@@ -32,9 +32,14 @@ type Request struct {
 	Task uint32
 	// HasAliasTask is set if an alias has named the Task, as for a key. See pauseKey.
 	HasAliasTask bool
+	// ValueKind applies to the values that are committed under a new lock.
+	ValueKind ValueKind
 	// Opens is set if the request comes from open(2). In that case, no process has the descriptor
 	// yet.
 	Opens bool
+	// NotesLateGrant makes the host find out whether the request waits for another holder. See
+	// [Host.LateGrantOf].
+	NotesLateGrant bool
 	// IgnoresDeadlockWait exempts this request from Config.DeadlockWait, the timeout after which a
 	// wait cycle is presumed to be a deadlock. A cycle that includes the request is then broken
 	// only if no thread can release any of its locks.
@@ -76,8 +81,9 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	now := h.updateTime()
 	h.initRequest(l, c, r.process, r.Ino)
 	l.entry.Task = r.Task
+	l.setValueKind(r.ValueKind)
 	h.noteSharedKey(l, &r)
-	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
+	if !h.mustDelayGrant(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
 		h.counts.CachedGrants++
 		l.entry.Since = now
 		h.noteGrant(l, r.TTL, false)
@@ -102,8 +108,9 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	now := h.updateTime()
 	h.initRequest(l, c, r.process, r.Ino)
 	l.entry.Task = r.Task
+	l.setValueKind(r.ValueKind)
 	h.noteSharedKey(l, &r)
-	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
+	if !h.mustDelayGrant(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
 		h.counts.CachedGrants++
 		l.entry.Since = now
 		h.noteGrant(l, r.TTL, false)
@@ -198,8 +205,11 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 		return true, nil
 	}
 
+	if !r.Mode.Writes() {
+		h.endTerm(l)
+	}
 	heldSince := l.entry.Since
-	if h.needsGuard(l, r.Mode) || !h.table.TryConvert(&l.entry, r.Mode, r.Flags) {
+	if h.mustDelayGrant(l, r.Mode) || !h.table.TryConvert(&l.entry, r.Mode, r.Flags) {
 		return false, nil
 	}
 	h.counts.CachedGrants++
@@ -305,6 +315,7 @@ func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 		h.dropUnneededFence(l)
 	}
 
+	h.guardLock(l)
 	h.counts.Grants++
 	h.reporter.addLock(l)
 	h.processLocks.noteGrant(l)

@@ -89,6 +89,9 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	if takesPartInTaskCycles(l, w, r.HasAliasTask) {
 		h.deadlocks.watchTaskWait(l)
 	}
+	if r.NotesLateGrant && !w.finished {
+		h.lateGrants.addWait(l)
+	}
 
 	w.accepted = true
 	err := w.err

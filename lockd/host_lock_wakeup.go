@@ -21,6 +21,8 @@ func (h *Host) handleGrant(l *Lock, e *table.Event) {
 		// The lock has returned to its old mode after a grant that its requester never saw.
 	case w == nil:
 		h.noteGrant(l, 0, e.Converted)
+	case !w.fence.isAdoption && h.holders.HasStaleConflict(l.entry.Ino, e.Mode):
+		h.grantAfterEviction(l, e.Converted)
 	case h.needsGuard(l, e.Mode):
 		h.fenceGrant(l, e.Converted)
 	case w.interrupted != nil:
@@ -87,6 +89,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 	h.deadlocks.stopTaskWatch(l, w)
 	h.reporter.removeWait(&w.report)
 	h.threads.removeWait(w.tid)
+	h.lateGrants.removeWait(l)
 
 	switch err {
 	case nil:

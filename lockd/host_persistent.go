@@ -53,6 +53,7 @@ func (h *Host) EndPersistence(c *Call, l *Lock) error {
 	isPersistent, waits := l.entry.IsPersistent(), l.wait != nil
 	if isPersistent && !waits {
 		h.table.EndPersistence(&l.entry)
+		h.guardLock(l)
 		h.reporter.reportAgain(l) // its flags have changed
 	}
 	h.unlock()

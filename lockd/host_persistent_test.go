@@ -12,12 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
-
-func (r *rig) raiseLevel() {
-	r.log.Command(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
-	synctest.Wait()
-}
 
 func persistent(ino uint64) lockd.Request {
 	return lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.Persistent}
@@ -38,10 +34,11 @@ func (r *rig) mustHaveRecords(areOrphans ...bool) {
 }
 
 func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
-	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
+	bubbleAtLevel(t, 2, lockd.Config{}, func(r *rig) {
 		req := persistent(r.make("/a"))
 		r.request(1, req).mustEnd(lockd.ErrFormatLevel)
-		r.raiseLevel()
+		r.log.Command(statetest.RaiseLevel(state.NewestLevel))
+		synctest.Wait()
 		req.TTL = time.Second
 		r.request(1, req).mustEnd(lockd.ErrFlags)
 		r.mustBeEmpty()

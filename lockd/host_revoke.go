@@ -4,7 +4,6 @@ package lockd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -49,6 +48,10 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 		return h.persistent.revokeOrphanLock(c, l, reason)
 	}
 
+	if l.IsMember() {
+		return h.revokeMember(c, l.memberFile)
+	}
+
 	held, err := h.revokeOnHost(c, l, reason)
 	if err != nil {
 		return err
@@ -89,11 +92,11 @@ func (h *Host) revokeOnHost(c *Call, l *LockInfo, reason string) (held bool, err
 	ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
 	defer cancel()
 	held, err = h.cfg.Log.RevokeLock(ctx, l.Host, r)
-	if err != nil && !errors.Is(err, ErrOlderVersion) {
+	if err != nil {
 		h.log.Debug("cannot revoke a lock", "host", l.Host, "err", err)
 		return false, fmt.Errorf("%w: %s", ErrHostUnreachable, l.Host)
 	}
-	return held, err
+	return held, nil
 }
 
 // findRecord returns the state's record of the persistent lock that l describes, or nil.
@@ -129,9 +132,10 @@ func (h *Host) RevokeLocal(r Revocation) (held bool) { return h.revokeLocalLock(
 // therefore true only once that has happened.
 func (h *Host) revokeLocalLock(c *Call, r Revocation, listed *Lock) (held bool) {
 	if r.RangeOwner != 0 {
-		return h.revokeRanges(r)
+		return h.revokeRanges(r, h.processOfCaller(c))
 	}
 
+	revoker := h.processOfCaller(c)
 	h.lockAndUpdateTime()
 	l := h.findLockToRevoke(&r, listed)
 	if l == nil {
@@ -155,13 +159,13 @@ func (h *Host) revokeLocalLock(c *Call, r Revocation, listed *Lock) (held bool) 
 	wasPersistent, session := l.entry.IsPersistent(), h.session.id()
 	holder := holders.Process{PID: l.tgid, UID: l.entry.UID}
 	grantedAt := time.Duration(l.entry.Since)
-	var leaderTimeout <-chan time.Time // a leader's notice time does not fit into revokeTimeout
-	if l.isLeader() {
-		leaderTimeout = time.After(noticeTime)
+	var timeout <-chan time.Time // neither a leader's notice time nor a grace period fits into revokeTimeout
+	if l.isLeader() || l.records.IsGuarded() {
+		timeout = time.After(noticeTime)
 	}
-	marked := h.revokeAndInvalidate(l, r.Reason)
+	marked := h.revokeAndInvalidate(l, r.Reason, revoker)
 	end := l.termination()
-	awaitsNotice := end != nil && end.IsOnlyNotice() && h.holders.ClaimNoticeWait(holder, grantedAt)
+	awaitsNotice := end != nil && (end.IsOnlyNotice() || end.IsByDefault()) && h.holders.ClaimNoticeWait(holder, grantedAt)
 	h.unlock()
 	if marked != nil {
 		c.ParkOnce()
@@ -175,7 +179,7 @@ func (h *Host) revokeLocalLock(c *Call, r Revocation, listed *Lock) (held bool) 
 		c.ParkOnce()
 		select {
 		case <-end.Finished():
-		case <-leaderTimeout:
+		case <-timeout:
 		case <-h.stopped:
 		}
 	}
@@ -240,12 +244,15 @@ func (h *Host) findLockToRevoke(r *Revocation, listed *Lock) *Lock {
 // it also invalidates the value. A substitute keeps the lock meanwhile, so that a value committed
 // by the next holder is not invalidated by mistake. The returned channel is closed once the value
 // has been invalidated, and is nil if no invalidation is needed.
-func (h *Host) revokeAndInvalidate(l *Lock, why string) (marked <-chan struct{}) {
+func (h *Host) revokeAndInvalidate(l *Lock, why string, revoker uint32) (marked <-chan struct{}) {
 	h.table.EndPersistence(&l.entry)
+	h.guardLock(l)
+	h.holders.Spare(&l.records, revoker)
 	if !l.entry.Mode.Writes() || l.termination() != nil {
 		h.revokeLock(l, why)
 		return nil
 	}
+	h.endTerm(l)
 	marked = h.invalidateValueUnderLock(l)
 	if !l.entry.IsBecomingOrphan() {
 		h.markLost(l, h.lockNotice(notice.Lost, l), why)
@@ -297,7 +304,7 @@ func (h *Host) OnRangesRevoked(f func(ino, owner uint64) []*Lock) {
 	h.onRangesRevoked = append(h.onRangesRevoked, f)
 }
 
-func (h *Host) revokeRanges(r Revocation) (held bool) {
+func (h *Host) revokeRanges(r Revocation, revoker uint32) (held bool) {
 	for x := range h.View().Ranges(r.Ino) {
 		if x.Owner != r.RangeOwner || x.Session != h.Session() {
 			continue
@@ -310,6 +317,7 @@ func (h *Host) revokeRanges(r Revocation) (held bool) {
 		defer h.unlock()
 		h.publishRevokedRange(r)
 		key := holders.RangeOwner{Ino: r.Ino, Owner: r.RangeOwner}
+		h.holders.SpareRangeRevoker(key, revoker)
 		if !h.holders.RevokeRanges(key, r.Reason, slices.ContainsFunc(descriptors, (*Lock).isOrWillBeTerminated)) {
 			h.ranges.unlockAll(key)
 		}

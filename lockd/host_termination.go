@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/holders"
+	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // NoticeGrace is a special grace period. Its holder makes no promise to stop, and only wants to hear
@@ -44,6 +45,11 @@ func (h *Host) setGrace(l *Lock, grace time.Duration, isLeader bool) error {
 	wasAsked := l.yieldsToDrain()
 	l.ensureRare().grace = grace
 	l.rare.isLeader = isLeader
+	if l.hasPromisedToStop() {
+		l.SetUse(roster.Promised)
+	} else {
+		l.ClearUse(roster.Promised)
+	}
 	if !wasAsked {
 		h.askToYield(l) // a drain may have begun since the grant
 	}
@@ -54,7 +60,7 @@ func (h *Host) setGrace(l *Lock, grace time.Duration, isLeader bool) error {
 // substitute takes its place until the termination is complete.
 func (h *Host) startTermination(l *Lock) *holders.Termination {
 	var id uint64
-	if l.rare.fencedHolder != nil {
+	if l.ensureRare().fencedHolder != nil {
 		id = l.rare.fencedHolder.ID
 	}
 	if !l.entry.IsHeld() {
@@ -113,9 +119,10 @@ func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	for _, owner := range rangeOwners {
 		h.holders.RevokeUnclosedRanges(holders.RangeOwner{Ino: ino, Owner: owner}, why, l.isOrWillBeTerminated())
 	}
-	if l.isTerminatedOnLoss() || l.needsNoticeTime() || l.Mode().Writes() {
+	if l.isTerminatedOnLoss() || l.needsNoticeTime() || l.Mode().Writes() || l.records.IsGuarded() {
 		h.revokeFromRunningHolder(l, why)
 	}
+	h.holders.Disconnect(&l.records)
 	if l.termination() != nil {
 		// The Release that follows does not mean that the holder has stopped.
 		l.rare.termination = nil

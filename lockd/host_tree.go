@@ -16,19 +16,6 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	return h.nodeChanger.remove(c, op)
 }
 
-// RemoveHoldDirectory removes ino if [state.View.IsUnusedHoldDirectory] is true for it, and nobody
-// holds or awaits its lock. The change has no Call.Origin, because no kernel knows about it.
-func (h *Host) RemoveHoldDirectory(c *Call, ino uint64) {
-	c.ParkOnce()
-	h.nodeChanger.removeHoldDirectory(ino)
-}
-
-// KeepHoldDirectory makes sure that RemoveHoldDirectory will leave ino alone. It fails if a removal
-// was first.
-func (h *Host) KeepHoldDirectory(c *Call, ino uint64) error {
-	return h.nodeChanger.keepHoldDirectory(c, ino)
-}
-
 // Rename moves a name, replacing the target if it exists. Like Remove, it returns ErrBusy if a lock
 // is in use on the target, the source, or anything below the source.
 //

@@ -32,6 +32,7 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 			return 0, err
 		}
 	}
+	h.applyValueKind(l, commit)
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
 	res, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout})
 	return res.Generation, err
@@ -47,18 +48,9 @@ func (h *Host) CommitWrites(c *Call, l *Lock, commit *statepb.Commit, finishes U
 	h.countCommit(l, 1) // until the end, so that a TTL does not mark what has just been committed
 	defer h.countCommit(l, -1)
 
-	// Renewals can succeed while commands do not, so the lease alone is no bound.
-	deadline := time.Now().Add(h.cfg.OpTimeout + h.SessionTTL())
-	nextWait := func() time.Duration { return min(h.cfg.OpTimeout, h.LeaseLeft(), time.Until(deadline)) }
-	limits := waitLimits{timeout: max(nextWait(), time.Nanosecond), extend: func() time.Duration {
-		if h.CheckLock(l) != nil || h.hasExpiredTTL(l) || h.cfg.Log.CheckSpace() != nil {
-			return 0
-		}
-		return nextWait()
-	}}
-
+	h.applyValueKind(l, commit)
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
-	_, err := h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, limits)
+	_, err := h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, h.limitsOfWrites(l))
 	switch err {
 	case nil:
 		h.SetInvalidatesOnLoss(l, finishes, false)
@@ -68,6 +60,32 @@ func (h *Host) CommitWrites(c *Call, l *Lock, commit *statepb.Commit, finishes U
 		h.revokeLock(l, "its value could not be committed")
 	}
 	return err
+}
+
+// ProveQuorum returns once a majority has answered, so that a commit under l can be expected to
+// succeed. It normally adds nothing to the log. In an outage, it waits as long as CommitWrites would.
+func (h *Host) ProveQuorum(c *Call, l *Lock) error {
+	if !h.proposer.awaitReadIndex(c, min(readIndexTimeout, h.cfg.OpTimeout/2)) {
+		limits := h.limitsOfWrites(l)
+		limits.abortsIfCallerDies = true
+		if _, err := h.proposer.execute(c, newBarrier(), &pendingCommand{Lock: l}, limits); err != nil {
+			return err
+		}
+	}
+	return h.CheckLock(l)
+}
+
+// limitsOfWrites makes a command wait through an outage for as long as l lasts.
+func (h *Host) limitsOfWrites(l *Lock) waitLimits {
+	// Renewals can succeed while commands do not, so the lease alone is no bound.
+	deadline := time.Now().Add(h.cfg.OpTimeout + h.SessionTTL())
+	nextWait := func() time.Duration { return min(h.cfg.OpTimeout, h.LeaseLeft(), time.Until(deadline)) }
+	return waitLimits{timeout: max(nextWait(), time.Nanosecond), extend: func() time.Duration {
+		if h.CheckLock(l) != nil || h.hasExpiredTTL(l) || h.cfg.Log.CheckSpace() != nil {
+			return 0
+		}
+		return nextWait()
+	}}
 }
 
 func (h *Host) hasExpiredTTL(l *Lock) bool {

@@ -49,6 +49,7 @@ type LockInfo struct {
 	lock         *Lock                                                 // set for local locks
 	reportID     uint64                                                // set for remote locks
 	session      uint64                                                // set for remote locks
+	memberFile   *state.Node                                           // set for a registered member
 	orphanID     uint64                                                // set for orphan locks
 	rangeOwner   uint64                                                // set for byte-range locks
 	turn         state.Turn                                            // set for waiting requests
@@ -81,6 +82,9 @@ func (l *LockInfo) Identity() LockIdentity {
 // IsOrphan reports whether the lock has outlived its process. If so, Since is the time at which it
 // became an orphan.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
+
+// IsMember reports whether l stands for a registered member, which takes no intent locks.
+func (l *LockInfo) IsMember() bool { return l.memberFile != nil }
 
 // hasCommitIn reports whether n includes a commit that was made during the lock.
 func (l *LockInfo) hasCommitIn(n *state.Node) bool {

@@ -50,8 +50,10 @@ func (l *Lock) needsNoticeTime() bool {
 }
 
 // isOrWillBeTerminated reports whether l's holder is being terminated, or would be if it lost the
-// lock.
-func (l *Lock) isOrWillBeTerminated() bool { return l.isTerminatedOnLoss() || l.termination() != nil }
+// lock. The default fence does not count.
+func (l *Lock) isOrWillBeTerminated() bool {
+	return l.isTerminatedOnLoss() || (l.termination() != nil && !l.termination().IsByDefault())
+}
 
 // fencedHolder returns the holder registered with the guard for l, or nil. The caller must hold
 // core.mu.

@@ -4,7 +4,6 @@
 package lockd
 
 import (
-	"errors"
 	"slices"
 	"time"
 
@@ -16,9 +15,6 @@ import (
 
 // maxRecallWait is how long a removal or rename waits for other hosts to release cached locks.
 const maxRecallWait = time.Second
-
-// errRecallUnanswered means that a host has not responded to a recall within maxRecallWait.
-var errRecallUnanswered = errors.New("a host has not responded to a recall")
 
 // nodeChangerHost is what nodeChanger needs from the Host.
 type nodeChangerHost interface {
@@ -147,10 +143,6 @@ type removalTargets struct {
 	// field must then be blocked until the rename's outcome is known, even if the caller has given
 	// up.
 	mayGainFence bool
-
-	// checkAttempt, if not nil, is called before each attempt. An error takes the place of the
-	// attempt's result, so state.Recalling postpones it.
-	checkAttempt func(isRetry bool) error
 }
 
 func (r *removalTargets) add(ino uint64, pin bool) {
@@ -166,9 +158,6 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 func (nc *nodeChanger) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := nc.proposeInSession(c, r, command)
-		if err == errRecallUnanswered {
-			return res, ErrBusy
-		}
 		if err != errSessionLost {
 			return res, err
 		}
@@ -177,8 +166,8 @@ func (nc *nodeChanger) proposeWithRecalls(c *Call, r removalTargets, command *st
 
 // proposeInSession proposes a removal or rename, and meanwhile keeps local processes from locking
 // the affected nodes. If other hosts have locks on those nodes, it retries for up to maxRecallWait
-// while the locks are recalled, and then returns errRecallUnanswered. It returns errSessionLost if
-// the session is lost during that time.
+// while the locks are recalled, and then returns ErrBusy. It returns errSessionLost if the session
+// is lost during that time.
 func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := nc.session.loadID()
 	unpin, err := nc.pin(r.pins)
@@ -202,7 +191,7 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 	for {
 		// Start watching before proposing, so that a fast response is not missed.
 		answered := nc.watchRecalls(r.inos)
-		res, err := nc.attemptRemoval(c, r, command, only)
+		res, err := nc.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: nc.cfg.OpTimeout})
 		hasSessionChanged := session != 0 && res.Session != session
 		lost := err == ErrLost || (err == state.Recalling && hasSessionChanged)
 		if lost || err != state.Recalling {
@@ -221,7 +210,7 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 		retry := time.NewTimer(pause)
 		select {
 		case <-time.After(time.Until(deadline)):
-			err = errRecallUnanswered
+			err = ErrBusy
 		case <-nc.stopped:
 			err = ErrClosed
 		case <-answered.done:
@@ -236,16 +225,6 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 		}
 		pause = min(2*pause, 100*time.Millisecond)
 	}
-}
-
-// attemptRemoval executes the command once, in the given session. That is 0 for the first attempt.
-func (nc *nodeChanger) attemptRemoval(c *Call, r removalTargets, command *statepb.Command, session uint64) (Result, error) {
-	if r.checkAttempt != nil {
-		if err := r.checkAttempt(session != 0); err != nil {
-			return Result{Session: session}, err
-		}
-	}
-	return nc.proposer.execute(c, command, &pendingCommand{Session: session}, waitLimits{timeout: nc.cfg.OpTimeout})
 }
 
 // recallWatch waits for another host's response to the recalls that a remove or rename triggered.

@@ -11,7 +11,7 @@ import (
 )
 
 func (nc *nodeChanger) changeFence(c *Call, ino uint64, cmd *statepb.Command) error {
-	if !nc.View().LevelPermitsXattr(state.XattrFence) {
+	if !nc.View().LevelPermitsXattr(state.XattrFence, cmd.GetSetXattr().GetValue()) {
 		return ErrFormatLevel
 	}
 

@@ -53,7 +53,7 @@ func newWaitingLocks() waitingLocks {
 }
 
 func (w *waitingLocks) add(l *Lock) {
-	if !l.wait.isFromOpen {
+	if !l.wait.isFromOpen && l.File != (process.File{}) {
 		w.byFile.add(l.File, l)
 	}
 	l.wait.search.process = l.tgid

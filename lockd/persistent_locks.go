@@ -21,7 +21,6 @@ type persistentLocksHost interface {
 	LeaseLeft() time.Duration
 	Barrier(c *Call) (Result, error)
 	Execute(c *Call, cmd *statepb.Command) (Result, error)
-	RemoveHoldDirectory(c *Call, ino uint64)
 
 	adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adoption) error
 	confirmOnHost(ctx context.Context, host string, l LockRef) error

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/notice"
-	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -49,7 +48,7 @@ func (ps *persistentLocks) revokeKeyedLock(c *Call, listed *state.PersistentLock
 		case force && !isLate:
 			_, err = ps.host.revokeOnHost(c, &info, reason)
 			wakeAt = time.Now().Add(forceRetryInterval)
-		case force: // hosts before version 0.7 respond, but revoke only a lock without a key
+		case force: // the holder's host responds, but the lock has not become an orphan in time
 			if _, err = ps.host.Execute(c, newRevokeKey(p, reason, true)); err == nil {
 				info.record = nil
 				return ps.host.Revoke(c, &info, reason)
@@ -107,26 +106,13 @@ func (ps *persistentLocks) revokeOrphanLock(c *Call, l *LockInfo, reason string)
 		n.Hold = newHoldEvent("revoked", l.UID, state.ParseHoldLabel(l.record.Options.Note))
 	}
 
-	mayRemoveDirectory := l.record.IsHold() && !hasWaitingHost(ps.View(), l.Ino)
 	if err := ps.removeOrphanLock(c, l.record); err == state.NotFound {
 		return ErrNotHeld
 	} else if err != nil {
 		return err
 	}
 	ps.host.announceRevokedOrphan(n, l.UID)
-	if mayRemoveDirectory {
-		ps.host.RemoveHoldDirectory(c, l.Ino)
-	}
 	return nil
-}
-
-func hasWaitingHost(v *state.View, ino uint64) bool {
-	for l := range v.HostLocks(ino) {
-		if l.Wanted != queue.None {
-			return true
-		}
-	}
-	return false
 }
 
 // removeOrphanLock removes an orphan lock, or returns state.NotFound.

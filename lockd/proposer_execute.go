@@ -189,6 +189,8 @@ func (p *proposer) needsSpace(cmd *statepb.Command) bool {
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Make, *statepb.Command_RangeLock, *statepb.Command_Update:
 		return true
+	case *statepb.Command_Register: // a member must be able to say that it fails
+		return op.Register.Ino == 0 || state.Health(op.Register.Health) == state.Healthy
 	case *statepb.Command_SetXattr:
 		// A job that has filled the disk must still be able to record its failure, using the space
 		// that it reserved when it started.

@@ -45,11 +45,7 @@ func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 		return nil
 	}
 	n := v.Node(op.Ino)
-	if n == nil {
-		return nil
-	}
-	isEmptyFile := !n.Dir && len(n.Value) == 0
-	if !isEmptyFile || n.IsUnlinked() || !v.Node(n.Parent).Ephemeral {
+	if !v.IsEphemeral(n) || len(n.Value) > 0 {
 		return nil
 	}
 	for l := range v.HostLocks(n.Ino) {

@@ -22,6 +22,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -43,18 +44,14 @@ func bubble(t *testing.T, f func(r *rig)) { bubbleWith(t, lockd.Config{}, f) }
 
 func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 	t.Helper()
-	bubbleAtFirstLevel(t, cfg, func(r *rig) {
-		r.raiseLevel()
-		f(r)
-	})
+	bubbleAtLevel(t, state.NewestLevel, cfg, f)
 }
 
-// bubbleAtFirstLevel runs a test with one host in a cluster that is still at the first format
-// level.
-func bubbleAtFirstLevel(t *testing.T, cfg lockd.Config, f func(r *rig)) {
+// bubbleAtLevel runs a test with one host in a cluster that has the given format level.
+func bubbleAtLevel(t *testing.T, level uint32, cfg lockd.Config, f func(r *rig)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
-		r := &rig{T: t, log: lockdtest.New(), procs: newProcesses()}
+		r := &rig{T: t, log: lockdtest.NewFrom(statetest.AtLevel(level)), procs: newProcesses()}
 		t.Cleanup(r.log.Close)
 		r.h, r.m = r.start(cfg)
 		f(r)
@@ -170,7 +167,11 @@ func (a *pendingCall) mustWait() *pendingCall {
 // mustEnd waits for the operation to finish, and fails the test unless its error matches want.
 func (a *pendingCall) mustEnd(want error) *pendingCall {
 	a.r.Helper()
-	<-a.done
+	select {
+	case <-a.done:
+	case <-time.After(time.Hour): // the host's timers keep the fake clock running forever
+		a.r.Fatalf("the request of process %d is still blocked, want %v", a.c.PID, want)
+	}
 	if !errors.Is(a.err, want) {
 		a.r.Fatalf("the request of process %d returned %v, want %v", a.c.PID, a.err, want)
 	}

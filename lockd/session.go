@@ -102,6 +102,7 @@ func (s *session) extendLease(stamp int64) {
 	if !s.lease.Extend(lease.Renewal{SentAt: stamp, Now: now}) {
 		return
 	}
+	s.lease.AllowForSlowClock(s.cfg.Slowness(now))
 	s.publishLeaseEnd()
 	s.informTable()
 }

@@ -5,12 +5,13 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 // A boot ID that could not be read proves neither a reboot nor that this is the same machine.
 func TestUnknownBootIDClosesNoSession(t *testing.T) {
 	const instance = 5
-	cluster := state.New()
+	cluster := statetest.New()
 	for i, test := range []struct {
 		addedHost string
 		unused    []uint32
@@ -21,7 +22,7 @@ func TestUnknownBootIDClosesNoSession(t *testing.T) {
 	} {
 		host := &statepb.SetHost{Id: test.addedHost, Name: test.addedHost, Address: test.addedHost + ":7420"}
 		entry := state.EncodeEntry([]*statepb.Command{{Op: &statepb.Command_SetHost{SetHost: host}}})
-		if _, err := cluster.Apply(uint64(i+1), entry); err != nil {
+		if _, err := cluster.Apply(cluster.View().Index()+1, entry); err != nil {
 			t.Fatal(err)
 		}
 		for _, boots := range [][2]string{test.closedBy, {"old", ""}, {"", "new"}, {"", ""}} {

@@ -326,6 +326,7 @@ func TestFormerSessions(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				log := lockdtest.New()
 				defer log.Close()
+				firstSession := log.View().Index() + 1
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 5<<32 | 7, BootId: test.boot}}})
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host2", Nonce: 8, BootId: "x"}}})
 				for _, name := range test.hosts {
@@ -338,8 +339,8 @@ func TestFormerSessions(t *testing.T) {
 				}
 				defer h.Close()
 				synctest.Wait()
-				_, former := h.View().Session(1)
-				_, other := h.View().Session(2)
+				_, former := h.View().Session(firstSession)
+				_, other := h.View().Session(firstSession + 1)
 				if former == test.ends || !other {
 					t.Errorf("the old session exists = %v, want the opposite; the other host's exists = %v, want true", former, other)
 				}

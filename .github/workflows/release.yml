@@ -1,5 +1,5 @@
 # Builds the files of a release, and attaches them to the run. It publishes nothing; see
-# "Make a release" in cmd/manual/contributing.md.
+# "Make a release" in .github/CONTRIBUTING.md.
 name: Release
 
 on:

@@ -12,8 +12,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-
-	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // Directory is an open data directory.
@@ -33,6 +31,7 @@ type Directory struct {
 	failure  atomic.Pointer[error] // error of the last append to disk; nil if it succeeded
 
 	appliedMark atomic.Pointer[AppliedMark]
+	markAtStart AppliedMark
 }
 
 // Options configure Open.
@@ -65,6 +64,10 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	d := &Directory{Path: l.Path, limits: o.Limits, logger: o.Logger, lock: l.lock, hadLog: was.Snapshot != nil || was.logLocation != nil}
 	d.identity.current.Store(&was.Identity)
 	d.appliedMark.Store(new(was.appliedMark))
+	d.markAtStart = was.appliedMark
+	if was.reloadNote != nil && was.reloadNote.Applied.Index > was.appliedMark.Index {
+		d.markAtStart = was.reloadNote.Applied
+	}
 	d.identity.mu, d.trigger.snapshotMu = newIOLock(), newIOLock()
 	d.trigger.limits = o.Limits
 	d.trigger.wanted = make(chan struct{}, 1)
@@ -76,7 +79,7 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 		}
 	}()
 
-	if err := errors.Join(l.lock.writePID(), makeDirs(d.Path), clearInitRequest(d.Path)); err != nil {
+	if err := errors.Join(l.lock.writePID(), makeSubdirectories(d.Path), clearInitRequest(d.Path)); err != nil {
 		return nil, err
 	}
 	d.Store, err = OpenStore(d.Path)
@@ -88,14 +91,7 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	}
 	d.Store.fault = o.Fault
 
-	// Remove the record of the last clean shutdown, because it will not match the log after an
-	// append.
-	if was.cleanStop != nil {
-		err = d.Store.delete(bucketDaemon, keyStopped)
-	} else { // a killed daemon may not have synced what we have just read
-		err = errors.Join(d.Store.db.Sync(), atomicfile.SyncDir(filepath.Join(d.Path, snapsName)))
-	}
-	if err != nil {
+	if err := d.settlePreviousRun(was, o.Fault); err != nil {
 		return nil, err
 	}
 
@@ -108,12 +104,28 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	return d, nil
 }
 
+// settlePreviousRun makes durable whatever the previous daemon left, and makes sure that the
+// directory does not claim to be stopped.
+func (d *Directory) settlePreviousRun(was *Contents, fault Fault) error {
+	switch {
+	case was.reloadNote != nil:
+		d.Store.isDurable.Store(true)
+		return nil
+	case was.cleanStop != nil: // the record would not match the log after an append
+		return errors.Join(fault.syncDir(d.Path), d.Store.delete(bucketDaemon, keyStopped))
+	}
+	// A killed daemon may not have synced what we have just read.
+	return errors.Join(fault.syncDir(d.Path), fault.check(Operation{Kind: OpFlush}), d.Store.db.Sync(),
+		fault.syncDir(filepath.Join(d.Path, snapsName)))
+}
+
 func (d *Directory) openLog(was *Contents, o Options) (err error) {
 	dir := filepath.Join(d.Path, logName)
 	d.reserve = newReserve(dir, d.limits.SegmentBytes)
 	files := &logFiles{dir: dir, reserve: d.reserve, fault: o.Fault}
 	list := &segmentList{store: d.Store, files: files}
-	d.Log, err = openDiskLog(list, d.limits.SegmentBytes, was.cleanStop != nil, o.LibraryLogger("wal"))
+	isWhole := was.cleanStop != nil || was.reloadNote != nil
+	d.Log, err = openDiskLog(list, d.limits.SegmentBytes, isWhole, o.LibraryLogger("wal"))
 	if err != nil {
 		return err
 	}
@@ -240,6 +252,15 @@ func (d *Directory) WriteFirstEntry(config *raft.Config, trans raft.Transport, m
 // lost entries. Nothing may be appended afterwards. It does nothing if the log is in memory or
 // needs repair.
 func (d *Directory) MarkStopped() error {
+	end := d.findLogEnd()
+	if end == nil {
+		return nil
+	}
+	return d.Store.putJSON(bucketDaemon, keyStopped, end)
+}
+
+// findLogEnd returns the last entry on disk, or nil if there is none or the log needs repair.
+func (d *Directory) findLogEnd() *cleanStop {
 	if d.Log.isBroken() || d.Log.inMemory() {
 		return nil
 	}
@@ -247,7 +268,7 @@ func (d *Directory) MarkStopped() error {
 	if last, err := d.Log.LastIndex(); err != nil || d.Log.GetLog(last, &end) != nil {
 		return nil
 	}
-	return d.Store.putJSON(bucketDaemon, keyStopped, cleanStop{end.Index, end.Term})
+	return &cleanStop{end.Index, end.Term}
 }
 
 // IsLogOnDisk reports whether this host stores entries on disk before it acknowledges them. Once a

@@ -15,7 +15,8 @@
 //
 // # On-disk layout
 //
-//	lock         flocked by the running daemon; contains its PID, or a join mark (WriteJoinMark)
+//	lock         flocked by the running daemon; contains its PID, a join mark (WriteJoinMark)
+//	             or a note for the daemon that takes over (Directory.LeaveReloadNote)
 //	lockfs.db    the host's identity, raft's term and vote, the list of log segments, the last
 //	             daemon's mounts, other hosts' addresses, whether the log is in memory, the
 //	             snapshot that last replaced the log, and the AppliedMark

@@ -1,5 +1,7 @@
 package storage
 
+import "github.com/lockfs/lockfs/cluster/atomicfile"
+
 // Fault is a hook with which tests simulate a slow or failing disk. It is called before each
 // Operation, and the operation fails if it returns an error. It may block, except when called for
 // OpOpen, because raft-wal holds a mutex then.
@@ -28,7 +30,28 @@ const (
 	OpSync     OperationKind = "sync"     // sync a segment
 	OpStore    OperationKind = "store"    // change lockfs.db
 	OpSnapshot OperationKind = "snapshot" // move a complete snapshot into place
+	OpFlush    OperationKind = "flush"    // sync any other file or directory
 )
+
+// StoreSyncs is the number of syncs in a change of lockfs.db: one for the pages, and one for the
+// pointer to them.
+const StoreSyncs = 2
+
+// Syncs returns how many syncs an operation of this kind makes, one after the other.
+func (k OperationKind) Syncs() int {
+	switch k {
+	case OpSync, OpFlush:
+		return 1
+	case OpStore:
+		return StoreSyncs
+	case OpAllocate: // the file and its directory
+		return 2
+	case OpSnapshot: // two files and two directories
+		return 4
+	default:
+		return 0
+	}
+}
 
 // check returns the error to inject for an operation, if any. f may be nil.
 func (f Fault) check(op Operation) error {
@@ -36,4 +59,12 @@ func (f Fault) check(op Operation) error {
 		return nil
 	}
 	return f(op)
+}
+
+// syncDir syncs a directory, as an OpFlush.
+func (f Fault) syncDir(dir string) error {
+	if err := f.check(Operation{Kind: OpFlush}); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(dir)
 }

@@ -37,6 +37,17 @@ type Identity struct {
 	// leader's. It is 0 unless the host is in quarantine.
 	QuarantinedAt uint64 `json:"quarantined-at,omitempty"`
 
+	// IsUnconfirmed means that the host created its cluster only because its data directory was
+	// empty, which it also is after a loss. ClaimedBy is set once a host of another cluster has looked
+	// for a member at this one's address. It is that host's IP address.
+	IsUnconfirmed bool   `json:"unconfirmed,omitempty"`
+	ClaimedBy     string `json:"claimed-by,omitempty"`
+	// AwaitsCallers is set until such a host has given another cluster the time to call it.
+	AwaitsCallers bool `json:"awaits-callers,omitempty"`
+	// FormerCluster is set from a restore until the snapshot's cluster is found to have stopped. It
+	// is never modified in place.
+	FormerCluster *FormerCluster `json:"former-cluster,omitempty"`
+
 	// Machine and Address are the machine's UUID and the host's address. They are recorded when the
 	// host is admitted to the cluster and at each reload, and are empty if unknown.
 	Machine string `json:"machine,omitempty"`

@@ -20,9 +20,17 @@ const InitTimeout = 15 * time.Second
 // InitPollInterval is how often a daemon without a cluster checks for an init request.
 const InitPollInterval = 200 * time.Millisecond
 
+// InitOptions are the options of `lockfs init`.
+type InitOptions struct {
+	AllowSecondCluster bool // create a cluster even if hosts that might have one do not respond
+}
+
+// allowSecondClusterText is what the file init contains if that option is set. Otherwise it is empty.
+const allowSecondClusterText = "allow-second-cluster\n"
+
 // RequestInit asks the daemon that is using a data directory to create a cluster, and waits for the
 // result. The daemon must be waiting to join a cluster.
-func RequestInit(dir string) error {
+func RequestInit(dir string, o InitOptions) error {
 	path, answer := filepath.Join(dir, initName), filepath.Join(dir, initReplyName)
 	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
 		return errors.New("no daemon has used this directory; name its data directory with --data-dir or --config")
@@ -40,11 +48,14 @@ func RequestInit(dir string) error {
 	if err := os.Remove(answer); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	h, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
+	text := ""
+	if o.AllowSecondCluster {
+		text = allowSecondClusterText
+	}
+	// Root may be asking another user's daemon, which must be able to read the file.
+	if err := atomicfile.Write(path, []byte(text), 0o644); err != nil {
 		return err
 	}
-	h.Close()
 
 	for end := time.Now().Add(InitTimeout); time.Now().Before(end); time.Sleep(InitPollInterval / 4) {
 		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
@@ -68,11 +79,10 @@ func readInitReply(path string) error {
 	return errors.New(string(b))
 }
 
-// InitRequested reports whether the data directory contains a pending request to create a cluster.
-// RequestInit makes such requests.
-func (d *Directory) InitRequested() bool {
-	_, err := os.Lstat(filepath.Join(d.Path, initName))
-	return err == nil
+// PendingInit returns the options of a pending [RequestInit] call, and whether there is one.
+func (d *Directory) PendingInit() (o InitOptions, isPending bool) {
+	text, err := os.ReadFile(filepath.Join(d.Path, initName))
+	return InitOptions{AllowSecondCluster: string(text) == allowSecondClusterText}, err == nil
 }
 
 // ReplyToInit completes a RequestInit call. reason explains why no cluster was created, or is nil
@@ -89,7 +99,7 @@ func (d *Directory) ReplyToInit(reason error) (err error) {
 // clearInitRequest removes any request or reply file that an earlier `lockfs init` left in the data
 // directory. It is called when the daemon starts.
 func clearInitRequest(dir string) error {
-	for _, name := range []string{initName, initReplyName} {
+	for _, name := range []string{initName, initName + tmpSuffix, initReplyName} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

@@ -14,15 +14,12 @@ import (
 // Between `lockfs join` and the daemon's first start, only the settings say that a host must not
 // create a cluster. The join mark says so in the data directory too, for a start without them.
 //
-// The mark is not an Identity, because all clones of a machine image would share its host ID. Nor is
-// it a file of its own, because versions up to 0.10 refuse a new directory that contains unknown
-// files. It is the text of the lock file, which a daemon of any version replaces with its PID. From
-// then on, the Identity records that the host is waiting for a cluster.
+// The mark is not an Identity, because all clones of a machine image would share its host ID. It is
+// the text of the lock file, which the daemon replaces with its PID. From then on, the Identity
+// records that the host is waiting for a cluster.
 
 // joinMarkPrefix is followed by the path of the configuration file.
 const joinMarkPrefix = "join with "
-
-func joinMarkText(config string) []byte { return []byte(joinMarkPrefix + config + "\n") }
 
 // WriteJoinMark records in an uninitialized data directory that its host is to join a cluster, with
 // the settings of the given configuration file. It returns a function that reverts the change.
@@ -39,7 +36,7 @@ func WriteJoinMark(dir, config string) (undo func() error, err error) {
 
 	former, err := os.ReadFile(d.lock.h.Name())
 	if err == nil {
-		err = d.storeLockText(joinMarkText(config))
+		err = d.storeLockText([]byte(joinMarkPrefix + config + "\n"))
 	}
 	if err != nil {
 		d.Release()
@@ -61,15 +58,12 @@ func WriteJoinMark(dir, config string) (undo func() error, err error) {
 }
 
 // ReadJoinMark reports whether a data directory has a mark, and has not been initialized since. It
-// also returns the configuration file that was passed to [WriteJoinMark], or "" if that is unknown.
+// also returns the configuration file that was passed to [WriteJoinMark].
 func ReadJoinMark(dir string) (config string, isMarked bool) {
 	if HasIdentity(dir) {
 		return "", false
 	}
-	text, err := os.ReadFile(filepath.Join(dir, lockName))
-	if err != nil { // a daemon writes its PID only after the identity, so any text is a mark
-		return "", hasForeignLockFile(dir)
-	}
+	text, _ := os.ReadFile(filepath.Join(dir, lockName)) // Lock reports an unreadable file
 	return strings.CutPrefix(strings.TrimSuffix(string(text), "\n"), joinMarkPrefix)
 }
 

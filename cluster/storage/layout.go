@@ -39,14 +39,22 @@ const (
 	oldPrefix = "old-" // prefix of directories that hold previous contents; see moveAside
 )
 
-// makeDirs creates any missing subdirectories of a data directory.
+// makeDirs durably creates any missing subdirectories of a data directory.
 func makeDirs(dir string) error {
+	if err := makeSubdirectories(dir); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(dir)
+}
+
+// makeSubdirectories is like makeDirs, but leaves the sync to the caller.
+func makeSubdirectories(dir string) error {
 	for _, name := range []string{logName, snapsName} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 			return err
 		}
 	}
-	return atomicfile.SyncDir(dir)
+	return nil
 }
 
 // HasIdentity reports whether a daemon has ever initialized the data directory.
@@ -88,10 +96,19 @@ func isNew(dir string) (bool, error) {
 				return false, fmt.Errorf("%s is missing, but %s is not empty; %s", storeName, filepath.Join(dir, e.Name()), damageAdvice)
 			}
 		default:
-			return false, fmt.Errorf("it is not a lockfs data directory: it contains %q; choose another one with --data-dir", e.Name())
+			return false, unknownEntryError(dir, e)
 		}
 	}
 	return true, nil
+}
+
+// unknownEntryError explains an entry that does not belong in an uninitialized data directory.
+func unknownEntryError(dir string, e fs.DirEntry) error {
+	if _, isMarked := ReadJoinMark(dir); isMarked && e.Type() == fs.ModeSymlink {
+		return fmt.Errorf("it contains the link %q, which ln -s puts inside a directory that exists; "+
+			"move the directory away, create the link again, and repeat lockfs join", e.Name())
+	}
+	return fmt.Errorf("it is not a lockfs data directory: it contains %q; choose another one with --data-dir", e.Name())
 }
 
 // checkPermissions returns an error if a data directory, or one of lockfs's files in it, has the

@@ -35,16 +35,11 @@ type LockOptions struct {
 }
 
 // Lock locks a data directory against other daemons and verifies its contents, creating the
-// directory if necessary. On failure, it leaves the directory unchanged, apart from
-// finishPreparation, and the error explains what is wrong and how to fix it.
+// directory if necessary. On failure, it leaves the directory unchanged, and the error explains
+// what is wrong and how to fix it.
 func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if path == "" {
 		return nil, errors.New("no directory was specified; use --data-dir DIR")
-	}
-	if real, err := filepath.EvalSymlinks(path); err == nil {
-		if err := finishPreparation(real); err != nil {
-			return nil, err
-		}
 	}
 	d := &LockedDirectory{Path: path, Contents: &Contents{}}
 	if real, err := filepath.EvalSymlinks(path); err == nil {
@@ -80,7 +75,11 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 		return nil, err
 	}
 	if !d.isNew && !o.Reset {
-		d.Contents, err = verify(d.Path, o.HandedOverState)
+		var note *reloadNote
+		if o.HandedOverState != nil {
+			note = d.lock.readReloadNote()
+		}
+		d.Contents, err = verify(d.Path, o.HandedOverState, note)
 		if err != nil {
 			return nil, err
 		}
@@ -90,7 +89,7 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 
 // IsUnused reports whether a data directory is missing or uninitialized. It modifies nothing.
 func IsUnused(dir string) bool {
-	isNew, err := isNew(followMisplacedLink(dir))
+	isNew, err := isNew(dir)
 	return isNew || errors.Is(err, os.ErrNotExist)
 }
 

@@ -119,12 +119,9 @@ func (f *logFiles) OpenReader(dir, name string) (types.ReadableFile, error) {
 	return h, nil
 }
 
-func (f *logFiles) Delete(dir, name string) error {
-	if err := os.Remove(filepath.Join(dir, name)); err != nil {
-		return err
-	}
-	return atomicfile.SyncDir(dir)
-}
+// Delete removes a segment that lockfs.db does not list any more. Appends wait for it, so it syncs
+// nothing. If a power failure brings the file back, the next start removes it again.
+func (f *logFiles) Delete(dir, name string) error { return os.Remove(filepath.Join(dir, name)) }
 
 // segmentFile is a segment that is open for writing.
 type segmentFile struct {

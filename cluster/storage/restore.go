@@ -29,8 +29,10 @@ type RestoreOptions struct {
 	Name string // name of the first host; empty for the machine's hostname
 	// Replaces marks the new cluster as the successor of the snapshot's cluster. A host of the old
 	// cluster then stops permanently if it finds the new cluster running at a former peer's
-	// address. If Replaces is false, both clusters can run side by side, as in a recovery drill.
+	// address.
 	Replaces bool
+	// AllowSecondCluster lets the new cluster start while the snapshot's cluster runs, as in a drill.
+	AllowSecondCluster bool
 }
 
 // Restore creates the data directory of a new cluster in dir, starting from the state in a backup
@@ -60,7 +62,9 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 	if err != nil {
 		return err
 	}
+	former := describeFormerCluster(info.Cluster, s.View())
 	s.ResetForRestore()
+	s.RecordRestoreTime(time.Now())
 	s.SkipTokensUntil(info.Created)
 	if err := s.SkipTokensForAge(time.Since(info.Created)); err != nil {
 		return err
@@ -69,6 +73,9 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 	id := NewIdentity(HostName(o.Name, ""))
 	id.SetNewCluster(NewID())
 	id.Founded = true
+	if !o.AllowSecondCluster {
+		id.FormerCluster = former
+	}
 	if o.Replaces {
 		if len(info.Cluster) != len(id.Cluster) {
 			return fmt.Errorf("%w: it does not name the cluster to replace", ErrSnapshot)

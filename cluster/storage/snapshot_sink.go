@@ -64,6 +64,9 @@ const syncStep = 1 << 20
 
 // sync flushes the data written so far to disk.
 func (s *snapshotSink) sync() error {
+	if err := s.store.fault.check(Operation{Kind: OpFlush}); err != nil {
+		return err
+	}
 	h, err := os.Open(filepath.Join(s.store.dir, s.ID()+tmpSuffix, snapState))
 	if err != nil {
 		return err

@@ -42,6 +42,9 @@ func openSnapshotStore(dir string, log hclog.Logger) (*SnapshotStore, error) {
 // Create starts writing a new snapshot.
 func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64,
 	trans raft.Transport) (raft.SnapshotSink, error) {
+	if err := s.fault.check(Operation{Kind: OpFlush}); err != nil { // raft syncs the metadata
+		return nil, err
+	}
 	to, err := s.FileSnapshotStore.Create(version, index, term, members, membersIndex, trans)
 	if err != nil {
 		left, _ := filepath.Glob(filepath.Join(s.dir, fmt.Sprintf("%d-%d-*%s", term, index, tmpSuffix)))

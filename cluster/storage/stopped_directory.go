@@ -15,7 +15,6 @@ import (
 // ReadStopped returns the identity stored in a data directory, and the state after applying its
 // entire log. Both are empty if no daemon has used the directory. It modifies nothing.
 func ReadStopped(dir string) (Identity, *state.View, error) {
-	dir = followMisplacedLink(dir)
 	empty := state.New().View()
 	if isNew, err := isNew(dir); isNew || errors.Is(err, os.ErrNotExist) {
 		return Identity{}, empty, nil

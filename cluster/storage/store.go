@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,6 +28,11 @@ import (
 type Store struct {
 	db    *bbolt.DB
 	fault Fault
+
+	writeMu ioLock // held during a write transaction
+	// isDurable is true if everything that can be read from the file is known to be on disk. A
+	// write that failed, or a daemon that was killed, may have left a change in the page cache only.
+	isDurable atomic.Bool
 }
 
 var _ raft.StableStore = (*Store)(nil)
@@ -147,7 +154,7 @@ func openStoreFile(path string) (*Store, error) {
 	case err != nil:
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	return &Store{db: db}, nil
+	return &Store{db: db, writeMu: newIOLock()}, nil
 }
 
 func (s *Store) Close() error { return s.db.Close() }
@@ -190,13 +197,31 @@ func (s *Store) get(bucket, key string) (value []byte, err error) {
 // update runs a write transaction, and returns once it is durable. key identifies the operation for
 // fault injection.
 func (s *Store) update(key string, change func(*bbolt.Tx) error) error {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	s.isDurable.Store(false)
 	if err := s.fault.check(Operation{Kind: OpStore, Name: key}); err != nil {
 		return err
 	}
-	return s.db.Update(change)
+	err := s.db.Update(change)
+	s.isDurable.Store(err == nil)
+	return err
 }
 
+// isOnDisk reports whether a key durably has the given value.
+func (s *Store) isOnDisk(bucket, key string, value []byte) bool {
+	s.writeMu.RLock()
+	defer s.writeMu.RUnlock()
+	stored, err := s.get(bucket, key)
+	return s.isDurable.Load() && err == nil && stored != nil && bytes.Equal(stored, value)
+}
+
+// put durably stores a value, unless it is on disk already. Raft, for one, stores its unchanged term
+// at every start.
 func (s *Store) put(bucket, key string, value []byte) error {
+	if s.isOnDisk(bucket, key, value) {
+		return nil
+	}
 	err := s.update(key, func(tx *bbolt.Tx) error {
 		return tx.Bucket([]byte(bucket)).Put([]byte(key), seal(bucket, key, value))
 	})
@@ -241,15 +266,20 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	return s.Set(key, binary.LittleEndian.AppendUint64(nil, v))
 }
 
-// putVote atomically stores the term and candidate of raft's last vote.
-func (s *Store) putVote(term uint64, candidate []byte) error {
+// putVote atomically stores the term and candidate of raft's last vote. If isNewTerm is true, it
+// also makes that term the current one.
+func (s *Store) putVote(term uint64, candidate []byte, isNewTerm bool) error {
+	number := binary.LittleEndian.AppendUint64(nil, term)
 	err := s.update(keyVoteTerm, func(tx *bbolt.Tx) error {
-		b := tx.Bucket([]byte(bucketRaft))
-		number := binary.LittleEndian.AppendUint64(nil, term)
-		if err := b.Put([]byte(keyVoteTerm), seal(bucketRaft, keyVoteTerm, number)); err != nil {
-			return err
+		put := func(key string, value []byte) error {
+			return tx.Bucket([]byte(bucketRaft)).Put([]byte(key), seal(bucketRaft, key, value))
 		}
-		return b.Put([]byte(keyVoteCandidate), seal(bucketRaft, keyVoteCandidate, candidate))
+		if isNewTerm {
+			if err := put(keyCurrentTerm, number); err != nil {
+				return err
+			}
+		}
+		return errors.Join(put(keyVoteTerm, number), put(keyVoteCandidate, candidate))
 	})
 	if err != nil {
 		return fmt.Errorf("write the vote of term %d: %w", term, err)

@@ -53,7 +53,7 @@ func TestStoreBits(t *testing.T) {
 	must(t, d.SavePeers([]string{"192.0.2.1:7421"}))
 	must(t, d.SaveMounts([]byte(`{"boot_id":"b","mounts":[{"path":"/a","id":1,"dev":0,"others":false}]}`)))
 	must(t, d.NewVoteStore("h", nil, nil).SetUint64([]byte(keyVoteTerm), 1))
-	must(t, d.Store.putVote(1, []byte("h")))
+	must(t, d.Store.putVote(1, []byte("h"), false))
 	must(t, d.MarkStopped())
 	release()
 

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -8,7 +9,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/lockfs/lockfs/cluster/atomicfile"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -26,7 +30,7 @@ var durableWrites = []struct {
 	},
 	{
 		name:      "vote",
-		write:     func(d *Directory) error { return d.Store.putVote(1, []byte("alpha")) },
+		write:     func(d *Directory) error { return d.Store.putVote(1, []byte("alpha"), true) },
 		lastCalls: []string{`write.*/lockfs\.db>`, `sync\(.*/lockfs\.db>`},
 	},
 	{
@@ -44,6 +48,23 @@ func TestWritesAreSyncedBeforeTheyReturn(t *testing.T) {
 		runDurableWrites(t)
 		return
 	}
+	trace := traceThisTest(t)
+
+	callInDataDirectory := regexp.MustCompile(`.*/data[/>].*`)
+	rest := trace
+	for _, w := range durableWrites {
+		var section string
+		section, rest, _ = strings.Cut(rest, w.name+" returned")
+		calls := strings.Join(callInDataDirectory.FindAllString(section, -1), "\n")
+		want := regexp.MustCompile(strings.Join(w.lastCalls, `.*\n.*`) + `.*$`)
+		if !want.MatchString(calls) {
+			t.Errorf("the system calls that write the %s do not end with %q:\n%s", w.name, w.lastCalls, calls)
+		}
+	}
+}
+
+// traceThisTest reruns the test under strace, and returns its writes, syncs and renames.
+func traceThisTest(t *testing.T) string {
 	fixture.NeedPrograms(t, "strace")
 	if out, err := exec.Command("strace", "true").CombinedOutput(); err != nil {
 		t.Skipf("needs permission to trace a process (%v: %s)", err, out)
@@ -57,18 +78,7 @@ func TestWritesAreSyncedBeforeTheyReturn(t *testing.T) {
 	}
 	trace, err := os.ReadFile(tracePath)
 	must(t, err)
-
-	callInDataDirectory := regexp.MustCompile(`.*/data[/>].*`)
-	rest := string(trace)
-	for _, w := range durableWrites {
-		var section string
-		section, rest, _ = strings.Cut(rest, w.name+" returned")
-		calls := strings.Join(callInDataDirectory.FindAllString(section, -1), "\n")
-		want := regexp.MustCompile(strings.Join(w.lastCalls, `.*\n.*`) + `.*$`)
-		if !want.MatchString(calls) {
-			t.Errorf("the system calls that write the %s do not end with %q:\n%s", w.name, w.lastCalls, calls)
-		}
-	}
+	return string(trace)
 }
 
 // runDurableWrites prints a line after each write, which marks its end in the trace.
@@ -86,4 +96,53 @@ func runDurableWrites(t *testing.T) {
 		must(t, err)
 	}
 	must(t, d.Close())
+}
+
+// The simulated disk is slow only for the syncs that a Fault is told about.
+func TestFaultIsToldOfEverySync(t *testing.T) {
+	if os.Getenv("LOCKFS_TEST_TRACED") != "" {
+		runAnnouncedSyncs(t)
+		return
+	}
+	_, trace, _ := strings.Cut(traceThisTest(t), "directory is ready")
+	made, announced := strings.Count(trace, "sync("), strings.Count(trace, "sync is announced")
+	if made != announced || made == 0 {
+		t.Errorf("%d syncs were made, and %d announced:\n%s", made, announced, trace)
+	}
+}
+
+// runAnnouncedSyncs starts after a crash and after a clean stop, votes, fills several segments, and
+// compacts them. It prints a line for each sync that its Fault is told about.
+func runAnnouncedSyncs(t *testing.T) {
+	d := newFailingDisk(t)
+	must(t, d.Log.StoreLogs(entries(1, 1, 10, 'a')))
+	options := d.options()
+	options.Fault = func(op Operation) error {
+		for range op.Kind.Syncs() {
+			fmt.Println("sync is announced")
+		}
+		return nil
+	}
+	fmt.Println("directory is ready")
+
+	for range 2 {
+		must(t, d.Close())
+		locked, err := Lock(d.Path, LockOptions{})
+		must(t, err)
+		d.Directory, err = Open(locked, options)
+		must(t, err)
+		last, err := d.Log.LastIndex()
+		must(t, err)
+		must(t, d.Store.putVote(last+6, []byte("alpha"), true))
+		for i := range uint64(4) {
+			must(t, d.Log.StoreLogs(entries(last+i+1, 1, 40<<10, 'a')))
+		}
+		must(t, d.MarkStopped())
+	}
+
+	sink, err := d.Snapshots.Create(raft.SnapshotVersionMax, 8, 1, raft.Configuration{}, 1, nil)
+	must(t, err)
+	must(t, StateSnapshot{state.New().View()}.Persist(sink))
+	must(t, sink.Close())
+	must(t, d.Log.DeleteRange(1, 6))
 }

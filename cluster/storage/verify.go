@@ -31,6 +31,7 @@ type Contents struct {
 
 	handedOverState   *state.View  // see LockOptions.HandedOverState
 	cleanStop         *cleanStop   // set if the previous daemon shut down cleanly
+	reloadNote        *reloadNote  // set if the previous daemon left one for this reload
 	logLocation       *logLocation // nil: not recorded
 	installedSnapshot installedSnapshot
 	appliedMark       AppliedMark
@@ -49,7 +50,7 @@ type Contents struct {
 
 // Verify reads and verifies an entire data directory without modifying it. Its errors explain what
 // is wrong and how to fix it.
-func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
+func Verify(dir string) (*Contents, error) { return verify(dir, nil, nil) }
 
 // VerifyInUse checks a data directory before a reload, while the old daemon is still using it.
 //
@@ -62,7 +63,7 @@ func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0
 	for range attempts {
-		_, err := verify(dir, view)
+		_, err := verify(dir, view, nil)
 		if err == nil {
 			return nil
 		}
@@ -85,9 +86,13 @@ const changeTime = 200 * time.Millisecond
 //
 // During a reload, the caller passes the previous daemon's state; otherwise it passes nil. A reload
 // pauses lock requests, so it saves time by skipping the snapshot and log that the previous daemon
-// was using. Their checksums are still verified whenever they are read.
-func verify(dir string, continued *state.View) (*Contents, error) {
-	c := &Contents{values: map[string][]byte{}, handedOverState: continued}
+// was using. Their checksums are still verified whenever they are read. note is the one that
+// the previous daemon left for this reload, or nil.
+func verify(dir string, continued *state.View, note *reloadNote) (*Contents, error) {
+	c := &Contents{values: map[string][]byte{}, handedOverState: continued, reloadNote: note}
+	if note != nil {
+		c.cleanStop = note.LogEnd
+	}
 	for _, step := range []struct {
 		name, advice string
 		check        func(path string) error

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,10 +12,8 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -29,6 +28,9 @@ func commitCommand() *cobra.Command {
 		Long: `commit sets the values of several files in DIR atomically: even after a failure, either all of them
 are stored or none is. Missing files are created. NAME ends at the first =, and VALUE is stored
 exactly as given, with no newline added. A commit is limited to 1024 files and 4 MiB.
+
+A new file from --file gives other users no access that its source's mode denies them, and one from
+a pipe is private. Otherwise, the umask applies. An existing file keeps its mode.
 
 commit takes an EX lock on DIR, so it waits for other processes' locks in DIR. If the caller already
 holds EX on DIR, that lock is used. To read a consistent set of values, take PR on DIR: lockfs run
@@ -48,17 +50,17 @@ missing or has never been written has generation 0.`,
 			return nil
 		},
 		Annotations: exitCodes("0   all values were stored", "1   a condition failed, or the lock was not granted in time (or the code set with -E)",
-			"64  usage error", "65  no permission, too large, two names for one file, waiting would deadlock, or the format level",
-			"    is too low",
+			"64  usage error", "65  no permission, too large, two names for one file, waiting would deadlock, DIR is ephemeral,",
+			"    or the format level is too low",
 			"66  DIR or a FILE cannot be opened, or NAME is not usable as a file name", "69  DIR is not in a lockfs mount", "73  no space left, or read-only",
 			"74  the lock was lost or the cluster did not respond; either all values were stored or none"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			arguments.values = args[1:]
-			files, err := arguments.parse(cmd.InOrStdin())
+		RunE: func(_ *cobra.Command, args []string) error {
+			arguments.dir, arguments.values = args[0], args[1:]
+			request, err := arguments.parse(os.Stdin)
 			if err != nil {
 				return err
 			}
-			return commitValues(args[0], files, waiting)
+			return commitValues(args[0], request, waiting)
 		},
 	}
 	cmd.Flags().StringArrayVar(&arguments.conditions, "if", nil, "commit only if the file has this generation (`NAME=GENERATION`); can be repeated")
@@ -69,19 +71,11 @@ missing or has never been written has generation 0.`,
 
 // commitValues atomically commits updates to the files in dir. It takes an EX lock on the
 // directory, unless it can reuse a lock that the caller already holds.
-func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) error {
+func commitValues(dir string, request *commitRequest, waiting run.WaitFlags) error {
 	if info, err := os.Stat(dir); err != nil {
 		return exit.Of("commit", dir, err)
 	} else if !info.IsDir() {
 		return &exit.Error{Op: "commit", Path: dir, What: "not a directory", Do: "pass the directory first, then NAME=VALUE", Code: exit.NoInput}
-	}
-	perm, err := lockfile.NewFilePerm()
-	if err != nil {
-		return exit.Of("commit", dir, err)
-	}
-
-	for _, file := range files {
-		control.NoteKeyFile("commit", strings.TrimRight(dir, "/")+"/"+file.Name)
 	}
 
 	fd, err := run.JoinOrLock("commit", dir, waiting)
@@ -90,23 +84,29 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	}
 	defer unix.Close(fd)
 
-	_, err = run.WithSignalsBlocked(func() (any, error) { return nil, ioc.Commit(fd, ioc.Update{Perm: perm, Files: files}) })
+	perms, err := planNewFilePerms(dir, request.files, request.sources)
 	if err != nil {
+		return exit.Of("commit", dir, err)
+	}
+	update := ioc.Update{Perm: perms.narrowest, Files: request.files}
+	if _, err := run.WithSignalsBlocked(func() (any, error) { return nil, ioc.Commit(fd, update) }); err != nil {
 		return commitError(dir, err)
 	}
-	warnIfEphemeral(dir)
+	if _, err := run.WithSignalsBlocked(func() (any, error) { return nil, perms.widen() }); err != nil {
+		return &exit.Error{Op: "commit", Path: dir, What: "all values were stored, but the mode of a new file could not be set: " + err.Error(),
+			Do: fmt.Sprintf("use chmod on the files that still have mode %04o", perms.narrowest), Code: exit.Lost}
+	}
 	return nil
 }
 
-// warnIfEphemeral warns that the values in dir will not last. The packages make a directory
-// ephemeral by default, so this is easy to miss.
-func warnIfEphemeral(dir string) {
-	var flag [1]byte
-	if _, err := unix.Getxattr(dir, state.XattrEphemeral, flag[:]); err != nil || flag[0] != '1' {
-		return
+// fileNameIn returns the name of the file in dir that a NAME argument stands for.
+func fileNameIn(dir, name string) (string, error) {
+	file := control.ResolveKey(strings.TrimRight(dir, "/") + "/" + name)
+	if err := control.CheckKeyName("commit", file); err != nil {
+		return "", err
 	}
-	output.Linef(os.Stderr, "lockfs: commit %s: the directory is ephemeral, so each value is deleted with its file's next lock, "+
-		"even a reader's; keep settings in a directory that your application opens with keep_values", dir)
+	control.NoteKeyFile("commit", file)
+	return filepath.Base(file), nil
 }
 
 // commitError converts an error from ioc.Commit into an error for the user. It adds advice and
@@ -126,6 +126,11 @@ func commitError(dir string, err error) error {
 	case errno == unix.EACCES:
 		e.What = "no permission"
 		e.Do = "setting a value requires write permission, and a condition requires read permission"
+	case errno == unix.EMEDIUMTYPE:
+		e.What = "the directory is ephemeral, so each value would be deleted with its file's next lock"
+		e.Do = fmt.Sprintf("once no program of 0.12 relies on that, let it keep values: setfattr -n %s -v %s %s",
+			state.XattrEphemeral, state.EphemeralKeys, dir)
+		e.Code = exit.Refused
 	case errno == unix.EISDIR:
 		e.Do = "each NAME must be a regular file"
 	case errno == unix.EMLINK:
@@ -140,16 +145,15 @@ func commitError(dir string, err error) error {
 		e.What = "the mount has the dlmfs view"
 		e.Do = "use one with the lock or posix view"
 	case errno == unix.EBUSY:
-		e.What = "a file is in its lock delay, or its name keeps changing"
-		e.Do = "try again later"
+		e.What = "a file is a member of a service or in its lock delay, or its name keeps changing"
+		e.Do = "unless lockfs services lists it, try again later"
 	case errno == unix.E2BIG:
 		e.What = fmt.Sprintf("the commit exceeds the limit of %d files or %d MiB", ioc.MaxUpdateFiles, ioc.MaxUpdateSize>>20)
 		e.Do = "commit fewer or smaller values"
 		e.Code = exit.Refused
 	case errno == unix.EIO:
 		e.Do = "either all values were stored or none; read them before you try again"
-	case errno == unix.EOPNOTSUPP, errno == unix.ENOTTY:
-		// An older daemon does not recognize the ioctl and fails with ENOTTY.
+	case errno == unix.EOPNOTSUPP:
 		return exit.LevelTooLow("commit", dir)
 	}
 	return e

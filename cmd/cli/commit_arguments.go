@@ -2,6 +2,7 @@ package cli
 
 import (
 	"io"
+	"io/fs"
 	"os"
 	"strconv"
 	"strings"
@@ -13,18 +14,26 @@ import (
 // commitArguments are the unparsed arguments of `lockfs commit`: values, --file flags and --if
 // flags.
 type commitArguments struct {
+	dir        string
 	values     []string // NAME=VALUE
 	sources    []string // NAME=FILE
 	conditions []string // NAME=GENERATION
 }
 
+// A commitRequest is the parsed form of commitArguments.
+type commitRequest struct {
+	files   []ioc.FileUpdate
+	sources map[string]fs.FileInfo // where the --file values came from, by file name
+}
+
 // parse returns the update for each named file. It reads the files that --file refers to.
-func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
+func (a commitArguments) parse(stdin *os.File) (*commitRequest, error) {
 	if len(a.values)+len(a.sources) == 0 {
 		return nil, exit.Usagef("commit", "NAME=VALUE is missing")
 	}
 
-	p := commitParser{positions: map[string]int{}, stdin: stdin, bytesLeft: ioc.MaxUpdateSize}
+	p := commitParser{dir: a.dir, fileNames: map[string]string{}, positions: map[string]int{}, stdin: stdin, bytesLeft: ioc.MaxUpdateSize}
+	p.sources = map[string]fs.FileInfo{}
 	for _, kind := range []struct {
 		form  string
 		words []string
@@ -38,28 +47,43 @@ func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
 			if strings.Contains(name, "/") {
 				return nil, exit.Usagef("commit", "%q contains a slash: all files must be directly in DIR", name)
 			}
-			if err := kind.apply(p.fileNamed(name), text); err != nil {
+			file, err := p.fileNamed(name)
+			if err != nil {
+				return nil, err
+			}
+			if err := kind.apply(file, text); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return p.files, nil
+	return &p.commitRequest, nil
 }
 
 // A commitParser collects each file's new value and --if condition from the command line.
 type commitParser struct {
-	files     []ioc.FileUpdate
-	positions map[string]int // index into files, by file name
-	stdin     io.Reader      // nil once it has been consumed
-	bytesLeft int64          // remaining size limit for --file values
+	commitRequest
+	dir       string
+	fileNames map[string]string // by NAME; a key and its file's name mean the same file
+	positions map[string]int    // index into files, by file name
+	stdin     *os.File          // nil once it has been consumed
+	bytesLeft int64             // remaining size limit for --file values
 }
 
-func (p *commitParser) fileNamed(name string) *ioc.FileUpdate {
+func (p *commitParser) fileNamed(argument string) (*ioc.FileUpdate, error) {
+	if _, ok := p.fileNames[argument]; !ok {
+		name, err := fileNameIn(p.dir, argument)
+		if err != nil {
+			return nil, err
+		}
+		p.fileNames[argument] = name
+	}
+
+	name := p.fileNames[argument]
 	if _, ok := p.positions[name]; !ok {
 		p.positions[name] = len(p.files)
 		p.files = append(p.files, ioc.FileUpdate{Name: name})
 	}
-	return &p.files[p.positions[name]]
+	return &p.files[p.positions[name]], nil
 }
 
 func (p *commitParser) addValue(f *ioc.FileUpdate, value string) error {
@@ -86,27 +110,33 @@ func (p *commitParser) addSource(f *ioc.FileUpdate, path string) error {
 	if path == "-" && p.stdin == nil {
 		return exit.Usagef("commit", "only one value can come from standard input")
 	}
-	value, err := p.readSource(path)
+	value, source, err := p.readSource(path)
 	if err != nil {
 		return &exit.Error{Op: "commit", What: "--file: " + err.Error(), Do: "pass a readable file", Code: exit.NoInput}
 	}
+	p.sources[f.Name] = source
 	p.bytesLeft -= int64(len(value))
 	return p.addValue(f, string(value))
 }
 
 // readSource reads the file at path, or standard input for "-". It reads at most one byte more than
 // the commit size limit, which is enough for the commit to be rejected as too large.
-func (p *commitParser) readSource(path string) ([]byte, error) {
+func (p *commitParser) readSource(path string) ([]byte, fs.FileInfo, error) {
 	source := p.stdin
 	if path == "-" {
 		p.stdin = nil
 	} else {
 		file, err := os.Open(path)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		defer file.Close()
 		source = file
 	}
-	return io.ReadAll(io.LimitReader(source, p.bytesLeft+1))
+	info, err := source.Stat()
+	if err != nil {
+		return nil, nil, err
+	}
+	value, err := io.ReadAll(io.LimitReader(source, p.bytesLeft+1))
+	return value, info, err
 }

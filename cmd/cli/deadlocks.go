@@ -25,7 +25,8 @@ listed too, unless the cluster cannot record the deadlock promptly, for example 
   lockfs deadlocks --json /locks`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts",
-			"69  PATH is not in a lockfs mount, or its daemon is not running"),
+			"69  PATH is not in a lockfs mount, or its daemon is not running",
+			"74  this host cannot reach its cluster, so the list may be out of date"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -33,14 +34,20 @@ listed too, unless the cluster cannot record the deadlock promptly, for example 
 		if err != nil {
 			return err
 		}
+		fault := m.DescribeStaleView()
 		list, err := m.Deadlocks("deadlocks")
 		if err != nil {
 			return err
 		}
 		if *asJSON {
-			return output.JSON(cmd.OutOrStdout(), list)
+			err = output.JSON(cmd.OutOrStdout(), list)
+		} else {
+			err = printDeadlocks(cmd.OutOrStdout(), list, time.Now())
 		}
-		return printDeadlocks(cmd.OutOrStdout(), list, time.Now())
+		if err != nil {
+			return err
+		}
+		return failIfStale(cmd, fault, "deadlocks")
 	}
 	return cmd
 }

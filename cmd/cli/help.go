@@ -50,12 +50,12 @@ func runHelp(help *cobra.Command, args []string) error {
 
 	topic, anchor, _ := strings.Cut(args[0], "#")
 	term := strings.Join(args, " ")
+	topic, name := manual.Redirect(topic, strings.TrimSpace(anchor+" "+strings.Join(args[1:], " ")))
 	page, ok := manual.Find(topic)
 	if !ok {
 		matches := manual.Search(term)
 		return reportWithMatches(help, unknownTopicError(help.Root(), topic, matches), term, matches)
 	}
-	name := strings.TrimSpace(anchor + " " + strings.Join(args[1:], " "))
 	if name == "" {
 		return printPaged(help.OutOrStdout(), page.Text())
 	}
@@ -188,35 +188,41 @@ func topicsOf(cmd *cobra.Command) []string {
 	case "revoke":
 		return []string{"locks revoke-a-lock"}
 	case "hold":
-		return []string{"locks hold-a-lock-without-a-process"}
+		return []string{"holds"}
 	case "deadlocks":
 		return []string{"locks deadlocks"}
 	case "jobs":
 		return []string{"cron"}
 	case "notices":
-		return []string{"blocking"}
-	case "value", "commit", "events":
+		return []string{"notifications react-to-a-blocking-ast"}
+	case "value", "commit":
 		return []string{"values"}
+	case "events":
+		return []string{"notifications"}
 	case "register", "watch":
 		return []string{"discovery"}
+	case "services":
+		return []string{"monitoring services", "discovery"}
+	case "maintenance":
+		return []string{"discovery take-a-replica-out-of-service"}
 	case "mount":
 		return []string{"settings", "install"}
 	case "invite", "join", "hosts":
 		return []string{"cluster three-hosts"}
 	case "init":
-		return []string{"cluster with-configuration-management"}
+		return []string{"membership with-configuration-management"}
 	case "leave":
-		return []string{"cluster add-stop-and-remove-hosts"}
+		return []string{"membership add-stop-and-remove-hosts"}
 	case "cert":
-		return []string{"cluster use-your-own-certificates"}
+		return []string{"security use-your-own-certificates"}
 	case "keygen":
-		return []string{"cluster the-secret"}
+		return []string{"security the-secret"}
 	case "upgrade":
 		return []string{"upgrading"}
 	case "reload":
 		return []string{"upgrading reload"}
 	case "snapshot":
-		return []string{"backup", "recovery"}
+		return []string{"recovery"}
 	case "status":
 		return []string{"monitoring status-fields"}
 	case "ready":
@@ -224,7 +230,7 @@ func topicsOf(cmd *cobra.Command) []string {
 	case "watchdog":
 		return []string{"fencing the-watchdog"}
 	case "bench":
-		return []string{"speed"}
+		return []string{"comparison speed"}
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ var commandsByTask = map[string][]helpGroup[string]{
 	"lockfs": {
 		{"Take locks", []string{"run", "hold", "commit"}},
 		{"Inspect and manage locks", []string{"ls", "why", "top", "jobs", "events", "deadlocks", "check", "revoke"}},
-		{"Publish and follow members and values", []string{"register", "watch"}},
+		{"Publish and follow members and values", []string{"register", "watch", "services", "maintenance"}},
 		{"Use a lock that your shell holds", []string{"value", "convert", "notices", "token"}},
 		{"Set up a cluster", []string{"mount", "invite", "join", "init", "keygen", "cert"}},
 		{"Operate a cluster", []string{"status", "hosts", "ready", "reload", "upgrade", "snapshot", "leave", "watchdog"}},
@@ -33,17 +33,17 @@ var commandsByTask = map[string][]helpGroup[string]{
 // flagsByTask groups a command's flags, with the common ones first.
 var flagsByTask = map[string][]helpGroup[string]{
 	"lockfs mount": {
-		{"Set up this host", []string{"config", "data-dir", "name", "mkdir"}},
+		{"Set up this host", []string{"config", "data-dir", "name", "mkdir", "protect-mount-point"}},
 		{"Form a cluster", []string{"bind", "join", "secret-file", "advertise", "gossip", "cluster-id"}},
 		{"Choose the voters", []string{"voters", "vote", "zone", "witness", "transient", "spares", "relay-fanout"}},
 		{"Alternatives to a secret", []string{"tls-ca", "tls-cert", "tls-key", "gossip-key-file", "insecure"}},
 		{"Timeouts", []string{"session-ttl", "op-timeout", "drain", "deadlock-wait"}},
 		{"Monitor the daemon", []string{"http", "log-format", "log-level"}},
-		{"Mount options", []string{"read-only", "squash-root", "squash-all", "linearizable"}},
-		{"Fence holders", []string{"fence-cgroup", "fence-command", "watchdog"}},
+		{"Mount options", []string{"read-only", "squash-root", "squash-all", "linearizable", "stale-reads"}},
+		{"Fence holders", []string{"default-fence", "fence-cgroup", "fence-command", "watchdog"}},
 		{"Limits", []string{"max-name", "max-depth", "max-value", "max-nodes", "max-bytes", "max-locks", "max-waiters", "max-client-memory"}},
 		{"Limits per user", []string{"max-user-nodes", "max-user-bytes", "max-user-locks", "max-user-waiters", "max-user-client-memory"}},
-		{"Replace a daemon or a host", []string{"take-over", "instance", "moved", "reset"}},
+		{"Replace a daemon or a host", []string{"take-over", "instance", "moved", "reset", "allow-second-cluster"}},
 		{"Other flags", []string{"help"}},
 	},
 	"lockfs run": {

@@ -65,7 +65,11 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 	if err != nil {
 		return err
 	}
-	keyFile, isUnescaped := control.NoteKeyFile("events", m.PathInMount(rel))
+	inMount := m.PathInMount(rel)
+	if file := control.ResolveKey(inMount); file != inMount {
+		return printHistory(cmd, file, since, asJSON)
+	}
+	keyFile, isUnescaped := control.NoteKeyFile("events", inMount)
 	lines, err := m.History("events", since, "/"+rel)
 	if err != nil {
 		return err

@@ -84,11 +84,8 @@ func readRuns(file string, listed control.Fields) (job.History, error) {
 
 	record, _ := job.ParseRecord(recordText) // the history ignores a zero record
 	outcome := job.State(cmp.Or(listed.Get("last-run"), listed.Get("state")))
-	switch outcome {
-	case job.OK, job.Failed:
+	if outcome == job.OK || outcome == job.Failed {
 		outcome = job.Running // a record with no end is newer than the listing
-	case job.Overdue:
-		outcome = job.Unknown // a 0.6 daemon does not report last-run
 	}
 	return history.With(record.Run(outcome)), err
 }
@@ -123,7 +120,10 @@ func describeResult(r job.Run) string {
 // output, because later runs may have succeeded or stored nothing.
 func printJobOutput(cmd *cobra.Command, file string) error {
 	text, err := readJobAttribute(file, job.OutputAttribute)
-	if err != nil {
+	if errors.Is(err, unix.EACCES) {
+		return &exit.Error{Op: "jobs", Path: file, What: "no permission", Code: exit.Refused,
+			Do: "only root and the user who ran the job can read its output"}
+	} else if err != nil {
 		return exit.Of("jobs", file, err)
 	}
 	if text == nil {

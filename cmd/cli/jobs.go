@@ -33,10 +33,11 @@ but are counted if they need attention. The states are:
   interrupted   run was killed or lost its lock, for example because its host died
   overdue       its last success ended more than two periods (or --overdue-after) ago; shown as
                 overdue,running if it has started again
-  unknown       no outcome was recorded, for example after -F or a run by version 0.5
+  unknown       no outcome was recorded, for example after -F
 
 --history lists the last 30 runs of each job, newest first. --output prints the last 3 KiB of output
-from the latest unsuccessful run that stored any; see lockfs run --keep-output.
+from the latest unsuccessful run that stored any; see lockfs run --keep-output. Only root and the
+user who ran the job can read it.
 
 To retire a job, remove its file.`,
 		Example: `  lockfs jobs --check --quiet             # in a crontab: cron mails only if something is wrong
@@ -47,7 +48,7 @@ To retire a job, remove its file.`,
 			"64  PATH is required because there are several mounts", "65  no permission to see PATH, the list is incomplete, or an attribute is malformed",
 			"66  PATH cannot be opened, or has no stored output",
 			"69  PATH is not in a lockfs mount, or its daemon is not running",
-			"74  with --check, --history or --output: this host cannot reach its cluster"),
+			"74  this host cannot reach its cluster, so the list may be out of date"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	isCheck := cmd.Flags().Bool("check", false, "exit with 1 if a job needs attention")
@@ -65,7 +66,7 @@ To retire a job, remove its file.`,
 			return err
 		}
 
-		fault := m.DescribeLostContact()
+		fault := m.DescribeStaleView()
 		if fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
 		} else if err := checkJobsVisible(m, path); err != nil {
@@ -113,7 +114,7 @@ To retire a job, remove its file.`,
 			return err
 		case *isCheck && (list.Hidden > 0 || slices.ContainsFunc(jobs, needsAttention)):
 			return exit.Status(exit.Busy)
-		case (*isCheck || *showsHistory) && fault != "": // a job may have failed elsewhere since contact was lost
+		case fault != "": // a job may have failed elsewhere since contact was lost
 			return exit.Status(exit.Lost)
 		case list.OmittedUIDs != nil:
 			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + list.OmittedUIDs[0] + " owns too many jobs",

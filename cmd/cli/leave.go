@@ -92,7 +92,7 @@ func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	if err != nil {
 		return // the leave request that follows will report the failure
 	}
-	held = slices.DeleteFunc(held, func(l control.Lock) bool { return l.Host != status.Get("host") || l.IsOrphan() })
+	held = slices.DeleteFunc(held, func(l control.Lock) bool { return l.Host != status.Get("host") || l.IsOrphan() || l.IsMember() })
 	if len(held) == 0 {
 		return
 	}

@@ -20,13 +20,14 @@ func lsCommand() *cobra.Command {
 		Long: `ls lists the held locks and waiting requests at or below PATH (by default, everywhere) on all hosts,
 one per line. For each file, the holders come first, then the requests in queue order. You see only
 files that you can stat, and only root and a process's owner see its command line. If this host is
-partitioned from its cluster, ls warns on standard error and lists the last known locks.
+partitioned from its cluster, ls lists the last known locks, says so, and exits with 74.
 
 The same locks appear as files in .lockfs/held and .lockfs/waiting, at the root of the mount.
 
 A lock in the "orphan" state has outlived its process; the line shows that process and how long the
 lock has been an orphan. The state is "hold" for a lock taken with lockfs hold, and "kept" for a
-lock that is reserved until a command under lockfs run --max-outage reconnects.
+lock that is reserved until a command under lockfs run --max-outage reconnects. A "member" is a
+registered replica, which excludes locks on its own file, but not on the directories above.
 
 Some columns appear only when needed. SUDO shows who took a hold with sudo, and OWNER is the hold's
 owner. FENCE shows how the holder of a fenced lock is stopped if the lock is lost: kill or reset.
@@ -36,7 +37,8 @@ ENDS is the time until the lock expires, and NOTE is its note.`,
   ls /locks/.lockfs/held/db/orders`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts", "65  no permission to see the locks on PATH",
-			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),
+			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running",
+			"74  this host cannot reach its cluster, so the list may be out of date"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -44,15 +46,27 @@ ENDS is the time until the lock expires, and NOTE is its note.`,
 		if err != nil {
 			return explainDenial(err)
 		}
-		if fault != "" {
-			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; showing the last known locks", fault)
-		}
 		if *asJSON {
-			return output.JSONList(cmd.OutOrStdout(), locks)
+			err = output.JSONList(cmd.OutOrStdout(), locks)
+		} else {
+			err = printLocks(cmd.OutOrStdout(), locks, time.Now())
 		}
-		return printLocks(cmd.OutOrStdout(), locks, time.Now())
+		if err != nil {
+			return err
+		}
+		return failIfStale(cmd, fault, "locks")
 	}
 	return cmd
+}
+
+// failIfStale ends a command that has printed its host's view of something. That helps a person
+// during an outage, but a script must not act on it. fault is from DescribeStaleView.
+func failIfStale(cmd *cobra.Command, fault, what string) error {
+	if fault == "" {
+		return nil
+	}
+	output.Linef(cmd.ErrOrStderr(), "lockfs: %s: %s; showing the last known %s", cmd.Name(), fault, what)
+	return exit.Status(exit.Lost)
 }
 
 // listLocks returns the held locks and waiting requests at or below path. If this host has lost
@@ -62,7 +76,7 @@ func listLocks(op, path string) (locks []control.Lock, fault string, err error) 
 	if err != nil {
 		return nil, "", err
 	}
-	fault = m.DescribeLostContact()
+	fault = m.DescribeStaleView()
 	if _, err := m.IsDir(rel); err != nil {
 		return nil, "", m.LookupError(op, path, rel, err)
 	}

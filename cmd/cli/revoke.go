@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 func revokeCommand() *cobra.Command {
@@ -22,7 +23,8 @@ func revokeCommand() *cobra.Command {
 		Use:   "revoke PATH [HOLDER] [FLAGS]",
 		Short: "take a lock away from its holder",
 		Long: `revoke takes the lock on PATH away from its holder, on any host, so that the next request can be
-granted. It does not kill the holder, which learns that its lock is lost: lockfs run terminates its
+granted. A holder that cannot notice this, such as flock(1) or a script, is terminated first (see
+lockfs help fencing). Any other holder learns that its lock is lost: lockfs run terminates its
 command, and reads and writes on the descriptor fail with EIO. Uncommitted writes are discarded, and
 the value is marked invalid if the holder could write it. revoke also removes persistent and orphan
 locks. On a directory, it revokes only the directory's own lock; the last example shows how to
@@ -30,7 +32,7 @@ revoke every lock below it. Only root, the daemon's user and the owner of PATH c
 and only root can revoke another user's fenced lock.
 
 If several processes hold the lock, specify HOLDER: either HOST:PID as shown by lockfs ls, or HOST
-for all holders on that host.
+for all holders on that host. Holders of NL count only if nobody has a stronger mode.
 
 If the holder's host is unreachable, revoke waits for its session to expire, which frees its locks.
 
@@ -60,13 +62,14 @@ the command is dead: it frees the lock even without a response.`,
 		if err != nil {
 			return explainDenial(err)
 		}
-		if held, err = chooseHolders(held, args, *all); err != nil {
+		chosen, err := chooseHolders(slices.Clone(held), args, *all)
+		if err != nil {
 			return err
 		}
-		if len(held) == 0 {
+		if len(chosen) == 0 {
 			printUnlocked(cmd.OutOrStdout(), r)
 		}
-		return r.revokeLocks(cmd, held, *force)
+		return r.revokeLocks(cmd, chosen, newHeirFinder(held, chosen), *force)
 	}
 	return cmd
 }
@@ -90,9 +93,24 @@ func printUnlocked(w io.Writer, r resource) {
 // maxNamedHolders is the maximum number of holders listed in an error message.
 const maxNamedHolders = 20
 
+// withoutBystanders drops the processes that hold nothing but NL, unless all of them do. Such a lock
+// is in nobody's way, and the daemon takes one for a process that waits for a key file.
+func withoutBystanders(held []control.Lock) []control.Lock {
+	isInTheWay := make(map[string]bool)
+	for _, l := range held {
+		if l.Mode != queue.NL {
+			isInTheWay[l.HolderName()] = true
+		}
+	}
+	return slices.DeleteFunc(held, func(l control.Lock) bool { return len(isInTheWay) > 0 && !isInTheWay[l.HolderName()] })
+}
+
 // chooseHolders selects the held locks that the HOLDER argument or --all refers to. If the user
 // passed neither, it fails when more than one process holds the lock.
 func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock, error) {
+	if len(args) == 1 && !all {
+		held = withoutBystanders(held)
+	}
 	var names []string
 	isNamed := make(map[string]bool)
 	for _, l := range held {
@@ -128,10 +146,11 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 // revokeLocks revokes the given locks by unlinking their files in .lockfs/held.
 //
 // Such a file may have vanished since it was listed. This happens if the lock was released or
-// converted, or if revoking another lock of the same process removed the file. In that case
-// revokeLocks lists the locks again, and retries those that the same processes still hold. It does
-// not revoke locks that were acquired in the meantime.
-func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bool) error {
+// converted, if it has passed to an heir of its process, or if revoking another lock of the same
+// process removed the file. In that case revokeLocks lists the locks again, and retries those that
+// the same processes or their heirs still hold. It does not revoke locks that were acquired in the
+// meantime.
+func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, heirs heirFinder, force bool) error {
 	var revoker control.Revoker
 	defer revoker.Close()
 	for isFirst := true; ; isFirst = false {
@@ -150,6 +169,9 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 			default:
 				hasRevoked = true
 				output.Linef(cmd.OutOrStdout(), "/%s: took %s from %s", r.path, l.ModeText(), describeHolder(l))
+				if l.IsMember() {
+					output.Linef(cmd.ErrOrStderr(), "lockfs: revoke /%s: this member will register again; to keep it off the list, use lockfs maintenance", r.path)
+				}
 			}
 		}
 
@@ -157,12 +179,45 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		if len(missed) == 0 || isStalled {
 			return nil
 		}
-		held, err := r.findHolders(func(l control.Lock) bool { return len(missed[l.HolderName()]) > 0 })
+		isInherited := func(l control.Lock) bool { return heirs.isInherited(l, missed) }
+		held, err := r.findHolders(func(l control.Lock) bool { return len(missed[l.HolderName()]) > 0 || isInherited(l) })
 		if err != nil {
 			return err
 		}
-		locks = locksToRetry(held, locks, missed)
+		inherited := slices.DeleteFunc(slices.Clone(held), func(l control.Lock) bool { return !isInherited(l) })
+		locks = append(locksToRetry(held, locks, missed), inherited...)
 	}
+}
+
+// An heirFinder recognizes a lock that is listed under another PID, because its process has exited and
+// left the descriptor to a child.
+type heirFinder struct {
+	others []control.Lock // listed, but not to be revoked
+}
+
+func newHeirFinder(listed, chosen []control.Lock) heirFinder {
+	isChosen := make(map[string]bool)
+	for _, l := range chosen {
+		isChosen[l.HolderName()] = true
+	}
+	return heirFinder{others: slices.DeleteFunc(listed, func(l control.Lock) bool { return isChosen[l.HolderName()] })}
+}
+
+// isInherited reports whether l is one of the missed locks, and cannot be one of the others.
+func (f heirFinder) isInherited(l control.Lock, missed map[string][]control.Lock) bool {
+	isSameGrant := func(old control.Lock) bool {
+		return old.Host == l.Host && old.Mode == l.Mode && old.Range == l.Range && old.Fields.Get("token") == l.Fields.Get("token") &&
+			old.Since.Sub(l.Since).Abs() <= clockJitter
+	}
+	if len(missed[l.HolderName()]) > 0 || slices.ContainsFunc(f.others, isSameGrant) {
+		return false
+	}
+	for _, locks := range missed {
+		if slices.ContainsFunc(locks, isSameGrant) {
+			return true
+		}
+	}
+	return false
 }
 
 // shouldRevokeUntilGone reports whether err, the result of revokeLock, calls for revoking l
@@ -249,9 +304,6 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 		case errors.Is(err, os.ErrPermission):
 			return &exit.Error{Op: "revoke", Path: l.Path, What: "no permission", Code: exit.Refused, Err: err,
 				Do: "only root, the daemon's user and the file's owner can revoke a lock, and only root can revoke another user's fenced lock"}
-		case errors.Is(err, unix.EOPNOTSUPP):
-			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " runs an older version of lockfs, which does not support this request",
-				Do: "upgrade it, or kill the process on that host", Code: exit.Refused, Err: err}
 		case !errors.Is(err, unix.EHOSTUNREACH):
 			return exit.Of("revoke", l.Path, err)
 		case time.Since(begin) > revokeTimeout:

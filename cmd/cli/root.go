@@ -72,7 +72,8 @@ func New() *cobra.Command {
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), jobsCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),
-		discovery.RegisterCommand(), discovery.WatchCommand(), bench.Command(), versionCommand(), manCommand(), help,
+		discovery.RegisterCommand(), discovery.WatchCommand(), servicesCommand(), maintenanceCommand(),
+		bench.Command(), versionCommand(), manCommand(), help,
 	)
 	root.SetHelpCommand(help)
 	return root

@@ -31,7 +31,8 @@ or replaced only once the snapshot is complete, verified and on disk, and is rea
 owner. You must be root or the daemon's user.
 
 If FILE is -, the snapshot goes to standard output, and the summary (or --json) to standard error.
-Check the exit code before you rely on the output, because a failure leaves it incomplete.
+Check the exit code before you rely on the output, because a failure leaves it incomplete. If it is
+redirected to a file on this machine, that file is made readable only by its owner.
 
 With --data-dir or --config, save contacts the daemon that uses the data directory, even if it is
 still waiting for its cluster and has no mount yet. If no daemon is using the directory, save reads
@@ -42,7 +43,7 @@ that case, save reads the log to the end and tells you so: the snapshot contains
 host had received, possibly including changes that failed.`,
 		Example: `  lockfs snapshot save /backup/locks.snap
   lockfs snapshot save --data-dir /var/lib/lockfs /backup/locks.snap
-  ssh host1 sudo lockfs snapshot save - > locks.snap`,
+  (umask 077; ssh host1 sudo lockfs snapshot save - > locks.snap)`,
 		Args: argumentCount(1, 1, "FILE"),
 		Annotations: exitCodes("0   success", "64  usage error", "65  permission denied, or the data was written by a newer version of lockfs",
 			"66  the data directory cannot be read", "69  no daemon responds", "73  FILE cannot be written",
@@ -114,6 +115,9 @@ host had received, possibly including changes that failed.`,
 // checkSnapshotTarget returns an error if a snapshot should not be saved under the given name.
 func checkSnapshotTarget(op, name string, stdout io.Writer) error {
 	if name == standardStream {
+		if err := output.MakePrivate(stdout); err != nil {
+			return createError(op, err)
+		}
 		return refuseTerminal(op, "standard output", stdout)
 	}
 	if old, err := os.Lstat(name); err == nil && !old.Mode().IsRegular() {

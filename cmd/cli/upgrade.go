@@ -32,8 +32,7 @@ afterward, none can. Pass --now to skip the one-hour wait.
   lockfs upgrade --now`,
 		Args: argumentCount(0, 0, ""),
 		Annotations: exitCodes("0   success; with --now, the cluster is at the newest level that its hosts support", "64  usage error",
-			"65  refused: a host is unreachable or does not support the next level, there is no leader, or",
-			"    the daemon is too old",
+			"65  refused: a host is unreachable or does not support the next level, or there is no leader",
 			"69  no daemon responds"),
 	}
 	cmd.Flags().SortFlags = false
@@ -46,14 +45,6 @@ afterward, none can. Pass --now to skip the one-hour wait.
 		d, err := finder.find(*mount)
 		if err != nil {
 			return err
-		}
-		status, err := d.status("upgrade")
-		if err != nil {
-			return err
-		}
-		if status.Get("format-level") == "" {
-			return &exit.Error{Op: "upgrade", Path: d.mount.Point, What: "its daemon runs lockfs " + status.Get("version") +
-				", which does not support this command", Do: "restart the daemon with the new version first", Code: exit.Refused}
 		}
 
 		line := "upgrade"

@@ -3,6 +3,8 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strconv"
 	"unicode/utf8"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
 // maxStdin limits what `value --set -` reads. The daemon's own limit is far lower.
@@ -58,13 +61,20 @@ lock, write to PATH@pw,held.`,
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), valueObject(v))
 		}
-		if !v.Valid {
+		if !v.Valid && !isKeyWithoutValue(fd, v) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "lockfs: value FD %d: the value is invalid because its last writer died; write it again\n", fd)
 		}
 		_, err = cmd.OutOrStdout().Write(v.Data)
 		return err
 	}
 	return cmd
+}
+
+// isKeyWithoutValue reports whether v is an empty value in an application's directory. A key's file
+// starts out like that, and is marked invalid although nobody has died.
+func isKeyWithoutValue(fd int, v ioc.Value) bool {
+	path, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
+	return len(v.Data) == 0 && err == nil && lockfile.IsKeyDirectory(filepath.Dir(path))
 }
 
 // pathGivenError tells a user who passed a path instead of a descriptor what to type instead.

@@ -41,7 +41,7 @@ hosts than the holder's can tell that only for a PW or EX lock on the file PATH.
 		Args:    argumentCount(1, 1, "PATH"),
 		Annotations: exitCodes("0   PATH, or a directory above it, is held or requested", "1   PATH is free", "65  no permission to see the locks on PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running",
-			"74  no lock is known, and this host cannot reach its cluster"),
+			"74  this host cannot reach its cluster, so the answer may be out of date"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 
@@ -82,10 +82,8 @@ hosts than the holder's can tell that only for a PW or EX lock on the file PATH.
 			return &exit.Error{Op: "why", Path: args[0], What: "no lock is known, but " + r.staleReason, Code: exit.Lost}
 		case isFree:
 			return exit.Status(exit.Busy)
-		case r.staleReason != "":
-			output.Linef(cmd.ErrOrStderr(), "lockfs: why: %s; showing the last known locks", r.staleReason)
 		}
-		return nil
+		return failIfStale(cmd, r.staleReason, "locks")
 	}
 	return cmd
 }
@@ -126,7 +124,7 @@ func (r lockReport) listHolders() (holders holderList) {
 // findBlockers builds a resource's report from the held locks and waiting requests that affect it.
 func findBlockers(about resource) (r lockReport, err error) {
 	m, rel := about.mount, about.path
-	r = lockReport{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), staleReason: m.DescribeLostContact(), Above: []control.Lock{}, Below: []control.Lock{}}
+	r = lockReport{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), staleReason: m.DescribeStaleView(), Above: []control.Lock{}, Below: []control.Lock{}}
 	r.mount, r.Obstacle = m, m.DescribeBlocker(m.PathInMount(rel), false)
 
 	if about.isDir {
@@ -156,6 +154,8 @@ func findBlockers(about resource) (r lockReport, err error) {
 		return r, err
 	}
 	r.waits = newWaitIndex(allWaiting)
+	// A member is not in a directory's way, but a request that waits for its file is.
+	r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool { return l.IsMember() && len(r.waits.byPath[l.Path]) == 0 })
 	for _, l := range allWaiting {
 		if isAbove(resourcePath(l), r.Path) && !queue.Compatible(l.Mode, queue.EX.Intent()) {
 			r.WaitingAbove = append(r.WaitingAbove, l)
@@ -242,6 +242,9 @@ func (r lockReport) describeHeld(now time.Time, l control.Lock) string {
 	}
 	if l.IsOrphan() {
 		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describeHolder(l), control.Age(now, l.Since))
+	}
+	if l.IsMember() {
+		return fmt.Sprintf("is held %s by %s%s, as a member of a service", l.ModeText(), describeHolder(l), heldSince(now, l))
 	}
 	if l.IsLost() {
 		return fmt.Sprintf("was held %s by %s, which has lost it; the next holder waits while that process is given time to stop",

@@ -60,6 +60,8 @@ func areCompatible(a, b control.Lock) bool {
 		return true
 	case pathA == pathB:
 		return queue.Compatible(a.Mode, b.Mode)
+	case a.IsMember() || b.IsMember():
+		return true
 	case isAbove(pathA, pathB):
 		return queue.Compatible(a.Mode, b.Mode.Intent())
 	case isAbove(pathB, pathA):

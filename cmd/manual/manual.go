@@ -32,12 +32,13 @@ type Book struct {
 // Books returns the table of contents, in the order in which a new user needs the pages.
 func Books() []Book {
 	return []Book{
-		{"User's guide", readPages("install", "tutorial", "concepts", "cron", "running", "locks", "values",
-			"blocking", "applications", "coordination", "discovery", "views", "faq", "troubleshooting")},
-		{"Operator's guide", readPages("cluster", "production", "monitoring", "security", "fencing",
-			"upgrading", "backup", "recovery")},
-		{"Reference", readPages("guarantees", "reference", "settings", "details", "packages", "speed", "versions")},
-		{"Contributor's guide", readPages("contributing", "protocol")},
+		{"Getting started", readPages("install", "tutorial", "cluster", "cron")},
+		{"User's guide", readPages("concepts", "comparison", "running", "scripts", "locks", "holds", "values",
+			"notifications", "discovery", "semaphores", "views")},
+		{"Applications", readPages("applications", "leaders", "tenants")},
+		{"Operator's guide", readPages("systemd", "containers", "membership", "production", "security",
+			"fencing", "monitoring", "upgrading", "recovery", "troubleshooting")},
+		{"Reference", readPages("guarantees", "reference", "settings", "protocol")},
 	}
 }
 
@@ -68,10 +69,6 @@ func Pages() (pages []Page) {
 // a topic's singular form, or a word that appears in exactly one page's title.
 func Find(word string) (Page, bool) {
 	word = normalizeWord(word)
-	switch word {
-	case "design", "test", "tests":
-		word = "contributing" // it leads to these documents, which are next to the code
-	}
 
 	var byTitle []Page
 	for _, page := range Pages() {

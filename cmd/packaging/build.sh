@@ -96,16 +96,17 @@ compiler_packages() {
 
 # release builds the archive, the packages and the container image for one architecture.
 release() {
-	local arch=$1 base=lockfs_${name}_$1
+	local arch=$1 base=lockfs_${name}_$1 doc=$work/$1/usr/share/doc/lockfs
 	export ARCH=$arch
 	stage "$arch" "$work/$arch"
-	tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" --exclude=./lib --exclude=./sbin \
+	tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" --exclude=./lib \
 		--transform="s,^\.,lockfs-$name,S" --directory="$work/$arch/usr" . | gzip -n >"$out/$base.tar.gz"
 	if [ -n "$MAINTAINER" ]; then
 		package "$arch" "$out/$base.deb"
 		package "$arch" "$out/$base.rpm"
 	fi
-	go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$name" --time "$SOURCE_DATE_EPOCH" --out "$out/$base.image.tar" "$work/$arch/usr/bin/lockfs"
+	go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$name" --time "$SOURCE_DATE_EPOCH" --out "$out/$base.image.tar" \
+		--license "$doc/copyright" --license "$doc/third-party-licenses.txt" "$work/$arch/usr/bin/lockfs"
 }
 
 # release_libdlm builds the libdlm packages for one architecture. The library is installed outside
@@ -161,7 +162,11 @@ stage() {
 
 	# Keep the manual's directory structure, so that its relative links still work.
 	git ls-files -z '*.md' cmd/manual/images examples | tar --create --null --files-from=- | tar --extract --no-same-owner --no-same-permissions --directory="$usr/share/doc/lockfs"
-	install -m 644 LICENSE "$usr/share/doc/lockfs/copyright"
+	# The other licenses need their own file, because Debian forbids the full text of a common license
+	# in the copyright file.
+	cmd/packaging/licenses.sh "$usr/bin/lockfs" >"$usr/share/doc/lockfs/third-party-licenses.txt"
+	printf '\n%s\n' 'For the other software in the lockfs binary, see third-party-licenses.txt in this directory.' |
+		cat LICENSE - >"$usr/share/doc/lockfs/copyright"
 
 	install -m 644 examples/systemd/lockfs.toml cmd/packaging/{nfpm.yaml,lintian-overrides} "$2"
 	changelog lockfs "$2"

@@ -10,7 +10,9 @@ priority: optional
 maintainer: ${MAINTAINER}
 vendor: The lockfs authors
 homepage: https://github.com/lockfs/lockfs
-license: MIT
+# lockfs is under the MIT license. The others are those of Go and of the modules in the binary, and
+# licenses.sh fails if one is missing here.
+license: MIT AND Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND MPL-2.0
 description: |-
   distributed lock manager with a file system interface
   Every host in a cluster mounts the same replicated tree of files. Opening a

@@ -29,7 +29,7 @@ const (
 	Bad  Level = "bad"
 )
 
-// maxNamed is how many hosts, and how many jobs, are named individually in the list of problems.
+// maxNamed is how many hosts, services and jobs each are named in the list of problems.
 const maxNamed = 3
 
 // Warn adds a problem that does not keep the cluster from working.
@@ -55,7 +55,10 @@ func (p *Page) Summarize() {
 		h.Warn("This host is ready, but " + p.Warning + ".")
 	}
 	h.addHosts(p.Hosts)
-	h.addJobs(p.JobCounts)
+	if !p.IsOutdated {
+		h.addServices(p.ServiceCounts)
+		h.addJobs(p.JobCounts)
+	}
 	if p.Locks != nil && p.Locks.hasDeadlock {
 		h.Warn("Some requests are deadlocked.")
 	}
@@ -100,6 +103,25 @@ func (h *Health) addHosts(hosts []Host) {
 	}
 	if rest := len(down) - maxNamed; rest > 0 {
 		add(h.group(rest, "more host is down.", "more hosts are down."))
+	}
+}
+
+func (h *Health) addServices(c ServiceCounts) {
+	for _, s := range c.firstDown {
+		remedy := "remove its directory"
+		if s.Text == "/" {
+			remedy = "see lockfs services --help"
+		}
+		h.Fail("Service " + s.Text + " has no listed member. If it is retired, " + remedy + ".")
+	}
+	if rest := c.Down - c.HiddenDown - len(c.firstDown); rest > 0 {
+		h.Fail(h.group(rest, "more service has no listed member.", "more services have no listed member."))
+	}
+	if c.HiddenDown > 0 {
+		h.Fail(h.group(c.HiddenDown, "hidden service has", "hidden services have") + " no listed member. Run lockfs services as root.")
+	}
+	if c.More {
+		h.Warn("Some services have too many files to be checked. Run lockfs services.")
 	}
 }
 

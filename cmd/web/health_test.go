@@ -30,6 +30,12 @@ func TestSummary(t *testing.T) {
 			"bad: 4 problems | The cluster can tolerate 1 voter failure. | This host is ready, but the disk is full. | 3 hidden jobs need attention."},
 		{"unread jobs are not called fine", voters + "c voter alive", new(1), Page{JobCounts: JobCounts{More: true}},
 			"warn: 1 problem | The cluster can tolerate 1 voter failure. | There are too many jobs to check here. Run lockfs jobs --check."},
+		{"services count one by one", voters + "c voter alive", new(1),
+			Page{ServiceCounts: ServiceCounts{Down: 5, HiddenDown: 2, firstDown: []Service{{Path: NewPath("/web")}}}},
+			"bad: 5 problems | The cluster can tolerate 1 voter failure. | Service /web has no listed member. If it is retired, remove its directory. | " +
+				"2 more services have no listed member. | 2 hidden services have no listed member. Run lockfs services as root."},
+		{"unread services are not called fine", voters + "c voter alive", new(1), Page{ServiceCounts: ServiceCounts{More: true}},
+			"warn: 1 problem | The cluster can tolerate 1 voter failure. | Some services have too many files to be checked. Run lockfs services."},
 		{"no leader", "a voter alive", nil, Page{NotReady: "no session"},
 			"bad: Not ready | This host has no known leader, so this page may be out of date. | This host is not ready: no session."},
 	} {

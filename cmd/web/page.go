@@ -12,18 +12,24 @@ import (
 // A Page is the contents of the status page. It is also served as /status.json, whose field names
 // are a public interface.
 type Page struct {
-	Made     time.Time     `json:"time"`
-	Host     string        `json:"host"`
-	State    string        `json:"state"`
-	NotReady string        `json:"not-ready,omitempty"` // why the host is not ready; "" if it is
-	Warning  string        `json:"warning,omitempty"`   // a problem that does not affect readiness
+	Made     time.Time `json:"time"`
+	Host     string    `json:"host"`
+	State    string    `json:"state"`
+	NotReady string    `json:"not-ready,omitempty"` // why the host is not ready; "" if it is
+	Warning  string    `json:"warning,omitempty"`   // a problem that does not affect readiness
+	// IsOutdated means that this host has no session, so it cannot tell what is going on. Locks,
+	// Jobs and Services are then nil, and the counts are what it knew last.
+	IsOutdated bool `json:"outdated,omitempty"`
+
 	Facts    []StatusField `json:"facts"`
 	Hosts    []Host        `json:"hosts"`
-	Locks    *Locks        `json:"locks"` // nil if file and process names must not be shown
-	Jobs     *Jobs         `json:"jobs"`  // nil in the same case
+	Locks    *Locks        `json:"locks"`    // nil if file and process names must not be shown
+	Jobs     *Jobs         `json:"jobs"`     // nil in the same case
+	Services *Services     `json:"services"` // nil in the same case
 
-	JobCounts JobCounts `json:"job-counts"`
-	Health    Health    `json:"health"`
+	JobCounts     JobCounts     `json:"job-counts"`
+	ServiceCounts ServiceCounts `json:"service-counts"`
+	Health        Health        `json:"health"`
 }
 
 // A StatusField is one name and value in the page's "This host" section.
@@ -57,6 +63,9 @@ type Locks struct {
 	Filter       string `json:"filter"`
 	HeldTotal    int    `json:"held-total"`
 	WaitingTotal int    `json:"waiting-total"`
+	// HiddenWaiting counts the requests for files that not every user may see. Like JobCounts, it
+	// must not depend on the filter.
+	HiddenWaiting int `json:"hidden-waiting"`
 	// More is true if the scan stopped at its limit before it had read every lock. The totals are
 	// then incomplete.
 	More bool   `json:"more"`
@@ -157,8 +166,9 @@ type Blocker struct {
 	Path
 	Process
 	Mode
-	Waits    bool `json:"waits,omitempty"`    // a waiting request rather than a held lock
-	Deadlock bool `json:"deadlock,omitempty"` // the next link in the wait cycle
+	Note     string `json:"note,omitempty"`
+	Waits    bool   `json:"waits,omitempty"`    // a waiting request rather than a held lock
+	Deadlock bool   `json:"deadlock,omitempty"` // the next link in the wait cycle
 }
 
 // A Deadlock is a past deadlock that the cluster has broken.

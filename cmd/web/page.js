@@ -9,10 +9,11 @@ const find = (id) => document.getElementById(id);
 const number = (n) => n.toLocaleString("en");
 const count = (n, one, many) => `${number(n)} ${n === 1 ? one : many}`;
 
-// The level, and so the color, of each state of a job or host. Other states are gray.
+// The level, and so the color, of each state of a job, host, service or member. Other states are gray.
 const levels = {
 	ok: "good", running: "busy", failed: "bad", interrupted: "bad", overdue: "warn",
 	alive: "good", suspect: "warn", "disk full": "bad",
+	up: "good", down: "bad", away: "warn", failing: "bad", silent: "bad", maintenance: "busy",
 };
 
 // formatAge formats seconds as the lockfs commands do: 4s, 2m10s, 3h5m, 4d.
@@ -64,7 +65,8 @@ function processCell(x) {
 function blockerText(wait) {
 	const lines = (wait["blocked-by"] ?? []).map((b) => {
 		const what = b["path-text"] === wait["path-text"] ? modeText(b) : b["path-text"] && describe(b);
-		return `${processText(b)}${what ? `, ${b.waits ? "waits for" : "holds"} ${what}` : ""}`;
+		const note = b.note ? `: ${b.note}` : "";
+		return `${processText(b)}${what ? `, ${b.waits ? "waits for" : "holds"} ${what}` : ""}${note}`;
 	});
 	if (wait["more-blockers"]) lines.push(lines.length ? "and perhaps others" : "locks that this page cannot show");
 	return lines.join("\n") || "an earlier request";
@@ -83,7 +85,13 @@ function showWaiting(locks) {
 	if (drawn < total) text += ` The graph shows ${drawn} of them`;
 	if (drawn < total && waiting.length < total) text += `, the table ${waiting.length}`;
 	if (drawn < total) text += ": deadlocks first, then the oldest of each file. Filter by path to see others.";
-	setText(find("waiting-text"), text);
+	const hidden = locks["hidden-waiting"];
+	if (hidden > 0) {
+		if (total === 0 && !locks.filter) text = "";
+		text += ` ${count(hidden, "hidden request is", "hidden requests are")} waiting for files that not every user may see.`;
+		text += " Run lockfs ls as root to list all requests.";
+	}
+	setText(find("waiting-text"), text.trim());
 	find("waiting-graph").setAttribute("aria-label", `${text} The table below says what blocks each of them.`);
 }
 
@@ -168,6 +176,32 @@ function showHistory(job) {
 	})));
 }
 
+function serviceRow(service) {
+	let members = service.members ? `${number(service.listed)} of ${number(service.members)} listed` : "none";
+	if (service.hidden) members += `; ${number(service.hidden)} hidden, because not every user may read the file`;
+	return { cells: [pathLink(service), badge(service.state), members], bad: service.state === "down" };
+}
+
+function memberRow(member) {
+	const state = ["div", {}, badge(member.state), member.health && badge(member.health)];
+	return { cells: [pathLink(member), state, member.value, member.process, dateCell(member.since), member.reason] };
+}
+
+function showServices(services, counts, filter) {
+	const { list = [], members = [], more } = services ?? {};
+	fillTable(find("services"), list.map(serviceRow));
+	fillTable(find("members"), members.map(memberRow));
+	let text = counts.down ? `${count(counts.down, "service has", "services have")} no listed member.` : "Every service has a listed member.";
+	if (services && filter) text = `${count(list.length, "service", "services")} and ${count(members.length, "member", "members")} match the filter.`;
+	if (more || counts.more) text += " There are more than this page shows. Filter by path, or run lockfs services.";
+	setText(find("services-text"), text);
+
+	const reason = services ? "because not every user may list the directory" : "because this page shows no names";
+	find("hidden-services").hidden = counts.hidden === 0;
+	setText(find("hidden-services"), `${count(counts.hidden, "service is", "services are")} hidden, ${reason}. ` +
+		"Run lockfs services as root to list all services.");
+}
+
 function showHosts(hosts) {
 	fillTable(find("hosts"), hosts.map((h) => {
 		const left = h["lease-seconds"] ?? 0, ttl = h["ttl-seconds"] ?? 0;
@@ -182,16 +216,19 @@ function showHosts(hosts) {
 	}));
 }
 
-function showTotals({ hosts, locks, "job-counts": jobs }) {
+function showTotals({ hosts, locks, outdated, "job-counts": jobs, "service-counts": services }) {
 	const tile = (section, label, value, rest, isBad) => ["a", { href: `#${section}-section`, className: isBad ? "bad" : "" },
 		["small", {}, label], ["b", {}, number(value)], ["span", {}, ` ${rest}`]];
 	const scope = locks?.filter ? "matching" : "";
 	const needy = jobs["need-attention"];
+	const jobsTile = needy ? tile("jobs", "Jobs needing attention", needy, `of ${number(jobs.total)}`, true) : tile("jobs", "Jobs", jobs.total, "");
+	const hiddenWaiting = locks && !locks.filter ? locks["hidden-waiting"] : 0;
 	fill(find("totals"), [
 		tile("hosts", "Hosts", hosts.filter((h) => h.state === "alive").length, `of ${number(hosts.length)} up`, hosts.some((h) => h.down)),
-		needy ? tile("jobs", "Jobs needing attention", needy, `of ${number(jobs.total)}`, true) : tile("jobs", "Jobs", jobs.total, ""),
+		!outdated && services.total > 0 && tile("services", "Services", services.total - services.down, `of ${number(services.total)} up`, services.down > 0),
+		!outdated && jobsTile,
 		locks && tile("held", "Locks held", locks["held-total"], scope),
-		locks && tile("waiting", "Requests waiting", locks["waiting-total"], scope, locks.waiting.some((w) => w.deadlock)),
+		locks && tile("waiting", "Requests waiting", locks["waiting-total"] + hiddenWaiting, scope, locks.waiting.some((w) => w.deadlock)),
 	].filter(Boolean));
 }
 
@@ -211,17 +248,22 @@ function show(status) {
 	showHealth(status.health);
 	showTotals(status);
 	for (const part of document.querySelectorAll(".locks, #filter")) part.hidden = !locks;
+	find("outdated").hidden = !status.outdated;
+	find("jobs-section").hidden = Boolean(status.outdated);
+	find("services-section").hidden = Boolean(status.outdated) || status["service-counts"].total === 0;
+	document.body.classList.toggle("filtered", Boolean(locks?.filter));
 	if (locks) {
 		showWaiting(locks);
 		showDeadlocks(locks.deadlocks);
 		showHeld(locks);
 	}
+	showServices(status.services, status["service-counts"], locks?.filter);
 	showJobs(status.jobs, status["job-counts"], locks?.filter);
 	showHosts(status.hosts);
 	fill(find("facts"), status.facts.map((f) => ["div", { className: f.value.length > 20 ? "wide" : "" }, ["dt", {}, f.name], ["dd", {}, f.value]]));
 	updateClocks(status.time);
 
-	const names = locks ? "" : "Names of files and processes are shown on a loopback address only, and only if every user may use a mount. ";
+	const names = locks || status.outdated ? "" : "Names of files and processes are shown on a loopback address only, and only if every user may use a mount. ";
 	setText(find("footer"), `${names}Updated every second. Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`);
 }
 
@@ -243,7 +285,12 @@ async function refresh() {
 }
 
 const path = find("path");
-path.value = new URLSearchParams(location.search).get("path") ?? "";
+function readFilterFromAddress() {
+	path.value = new URLSearchParams(location.search).get("path") ?? "";
+	wake();
+}
+readFilterFromAddress();
+for (const event of ["popstate", "pageshow"]) addEventListener(event, readFilterFromAddress);
 path.addEventListener("input", () => {
 	history.replaceState(null, "", path.value ? `?path=${encodeURIComponent(path.value)}` : location.pathname);
 	wake();

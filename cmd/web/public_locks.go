@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -64,7 +65,7 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 		}
 	}
 
-	held, waits := p.findLocks(&l.More)
+	held, waits := p.findLocks(l)
 	orphans := p.findOrphans(&l.More)
 	l.HeldTotal, l.WaitingTotal = len(held)+len(orphans), len(waits)
 
@@ -82,23 +83,26 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	return l
 }
 
-// findLocks returns the locks and requests that match the filter and that every user may see. If it
-// stops early at the pageLocksRead limit, it sets *more to true.
-func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
+// findLocks returns the locks and requests that match the filter and that every user may see. It
+// sets l.HiddenWaiting, and also l.More if it stops early at the pageLocksRead limit.
+func (p *publicReader) findLocks(l *Locks) (held, waits []*state.Report) {
 	read := 0
 	last := uint64(0) // reports are ordered by file
-	matches := false
+	isVisible, matches := false, false
 	for r := range p.view.AllReports() {
 		read++
 		if read > pageLocksRead {
-			*more = true
+			l.More = true
 			break
 		}
 		if r.Ino != last {
 			last = r.Ino
-			matches = p.mountFS.IsPublic(r.Ino) && p.matches(r.Ino)
+			isVisible = p.mountFS.IsPublic(r.Ino)
+			matches = isVisible && p.matches(r.Ino)
 		}
 		switch {
+		case !isVisible && r.IsWait():
+			l.HiddenWaiting++
 		case !matches:
 		case r.IsWait():
 			waits = append(waits, r)
@@ -173,13 +177,22 @@ func (p *publicReader) describeLock(x lockd.StateLock) Lock {
 		l.Fence = fence.String()
 	}
 	if x.Orphan != nil && x.Orphan.Options != nil {
-		note := x.Orphan.Options.Note
-		if !l.Kept {
-			note = state.ParseHoldLabel(note).Note
-		}
-		l.Ends, l.Note = p.view.ExpiryOf(x.Orphan, p.now), output.Printable(note)
+		l.Ends = p.view.ExpiryOf(x.Orphan, p.now)
 	}
+	l.Note = noteOf(x)
 	return l
+}
+
+// noteOf returns the note of a hold or a keyed lock, or "".
+func noteOf(x lockd.StateLock) string {
+	if x.Orphan == nil || x.Orphan.Options == nil {
+		return ""
+	}
+	note := x.Orphan.Options.Note
+	if x.Orphan.Key() == 0 {
+		note = state.ParseHoldLabel(note).Note
+	}
+	return output.Printable(note)
 }
 
 // describeWaiter returns the status page's row for a waiting request, including the request's
@@ -191,6 +204,7 @@ func (p *publicReader) describeWaiter(r *state.Report) Lock {
 	if by := p.view.Report(link.Blocker); inCycle && by != nil && p.isPublicBlocker(&l, by.Ino) {
 		l.BlockedBy = append(l.BlockedBy, p.describeBlocker(lockd.ReportedLock(p.view, by), true))
 	}
+	p.addMemberAsBlocker(&l, r.Ino)
 	p.addBlockers(&l, r)
 
 	for from := range lockd.InheritedLocks(p.view, r) {
@@ -203,6 +217,16 @@ func (p *publicReader) describeWaiter(r *state.Report) Lock {
 	}
 	slices.Sort(l.Inherits)
 	return l
+}
+
+// addMemberAsBlocker adds the member of a requested file, which has no report, to l.BlockedBy.
+func (p *publicReader) addMemberAsBlocker(l *Lock, ino uint64) {
+	n := p.view.Node(ino)
+	if n == nil || !n.Member.HoldsName() {
+		return
+	}
+	party := notice.ProcessIdentity{Host: n.Member.Host, PID: n.Member.PID, Comm: n.Member.Comm}
+	l.BlockedBy = append(l.BlockedBy, p.describeBlocker(lockd.StateLock{Party: party, Ino: ino, Mode: queue.EX}, false))
 }
 
 // addBlockers fills in l.BlockedBy with the processes whose locks block a request. If no lock
@@ -250,7 +274,7 @@ func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 // describeBlocker returns the status page's description of x, a lock or request that blocks a
 // waiter. The caller must have checked that every user may see x.
 func (p *publicReader) describeBlocker(x lockd.StateLock, inCycle bool) Blocker {
-	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
+	b := Blocker{Process: p.process(x), Note: noteOf(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {
 		b.Path, b.Mode = NewPath(p.view.Path(x.Ino)), newMode(x)
 	}

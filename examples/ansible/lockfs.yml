@@ -142,8 +142,8 @@
           locks. Compare lockfs status on each, and move the stray hosts with lockfs join --reset.
       when: clusters | length > 1
 
-    # lockfs init cannot tell a firewall from a host that is down, and would create a second cluster
-    # behind one. So only one host runs it, and only if every host has said that it has no cluster.
+    # lockfs init fails unless all hosts in join respond. A run that lacks some of them skips it, so
+    # that the others can still join an existing cluster.
     - name: Create the cluster
       ansible.builtin.command: lockfs init
       when:

@@ -124,7 +124,7 @@ groups:
           description: >-
             At 95%, only root can create files or grow values; other users get ENOSPC. Remove
             unneeded files, or start a host with a higher --max-nodes or --max-bytes.
-            See lockfs help security limits.
+            See lockfs help settings limits.
 
       - alert: LockfsCertificateEnds
         expr: lockfs_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
@@ -136,7 +136,7 @@ groups:
             Once it expires, the other hosts will reject this one. Create a new certificate with
             lockfs cert host and replace the old one. You do not need to restart the daemon.
             If the daemon's log says that a CA expires, renew that first.
-            See lockfs help cluster use-your-own-certificates.
+            See lockfs help security use-your-own-certificates.
 
       - alert: LockfsJobNeedsAttention
         # Ignore partitioned hosts, which still report stale outcomes.
@@ -155,6 +155,24 @@ groups:
             a job's recent runs. The alert clears when the job starts again, unless it is overdue.
             To retire a job, remove its file.
             See lockfs help cron did-it-run.
+
+      - alert: LockfsServiceDown
+        # Ignore partitioned hosts, which still report stale members.
+        expr: >-
+          max by (job, uid) (
+            lockfs_services{state="down"} unless on (job, instance) lockfs_leader_known == 0
+          ) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Services of user {{ $labels.uid }} in {{ $labels.job }}: {{ $value }} without a listed
+            member; list them with lockfs services --check --quiet /locks
+          description: >-
+            Run that command on any host, as root or as that user. It shows which members are
+            failing, silent or in maintenance. To retire a service, remove its directory.
+            See lockfs help monitoring services.
 
       - alert: LockfsLongWait
         expr: lockfs_longest_wait_seconds > 3600

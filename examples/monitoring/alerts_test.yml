@@ -287,7 +287,7 @@ tests:
                 description: >-
                   At 95%, only root can create files or grow values; other users get ENOSPC. Remove
                   unneeded files, or start a host with a higher --max-nodes or --max-bytes.
-                  See lockfs help security limits.
+                  See lockfs help settings limits.
 
   - name: LockfsCertificateEnds
     interval: 1m
@@ -308,7 +308,41 @@ tests:
                   Once it expires, the other hosts will reject this one. Create a new certificate
                   with lockfs cert host and replace the old one. You do not need to restart the
                   daemon. If the daemon's log says that a CA expires, renew that first.
-                  See lockfs help cluster use-your-own-certificates.
+                  See lockfs help security use-your-own-certificates.
+
+  - name: LockfsServiceDown ignores a short gap, and clears although a host that is cut off lags behind
+    interval: 1m
+    input_series:
+      - series: lockfs_services{job="lockfs", instance="10.0.0.1:7422", state="down", uid="0"}
+        values: 1 0 2 2 0
+      - series: lockfs_services{job="lockfs", instance="10.0.0.1:7422", state="up", uid="0"}
+        values: 2 3 1 1 3
+      - series: lockfs_services{job="lockfs", instance="10.0.0.2:7422", state="down", uid="0"}
+        values: 1 0 2 2 2
+      - series: lockfs_leader_known{job="lockfs", instance="10.0.0.2:7422"}
+        values: 1 1 1 1 0
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: LockfsServiceDown
+      - eval_time: 2m
+        alertname: LockfsServiceDown
+      - eval_time: 3m
+        alertname: LockfsServiceDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              job: lockfs
+              uid: "0"
+            exp_annotations:
+                summary: >-
+                  Services of user 0 in lockfs: 2 without a listed member; list them with lockfs
+                  services --check --quiet /locks
+                description: >-
+                  Run that command on any host, as root or as that user. It shows which members are
+                  failing, silent or in maintenance. To retire a service, remove its directory.
+                  See lockfs help monitoring services.
+      - eval_time: 4m
+        alertname: LockfsServiceDown
 
   - name: LockfsJobNeedsAttention fires for each bad state, and clears although a host that is cut off lags behind
     interval: 1m

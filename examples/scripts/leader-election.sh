@@ -23,7 +23,7 @@ candidate() { # MOUNT ADDRESS
 follower() { # MOUNT: prints the leader after every change that its input reports
 	seen=
 	while read -r change; do
-		now=$(dd if="$1/leader" status=none)           # gets a whole value without a lock
+		now=$(cat "$1/leader")                         # takes no lock, so it does not wait for the leader
 		[ "$now" = "$seen" ] || echo "$now"
 		seen=$now
 	done

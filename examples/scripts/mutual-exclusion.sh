@@ -23,8 +23,8 @@ total=$(cat counter)
 echo "the counter is $total"
 test "$total" = 40
 
-# The idiom from the flock(1) manual needs 9<file here, because 9>file opens the file for writing,
-# which already takes a lock.
+# The idiom from the flock(1) manual. With 9>file it would first wait for a busy lock, because
+# opening a file for writing already takes it.
 (
 	flock -n 9 || exit 1
 	echo "in the critical section"

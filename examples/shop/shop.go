@@ -41,8 +41,8 @@ func openShop(root, name string) *shop {
 	tenant := must(client.KeyName("acme"))
 	return &shop{
 		name:     name,
-		orders:   must(client.OpenLocks(root+"/orders/"+tenant, client.LocksOptions{KeepValues: true})),
-		settings: must(client.OpenLocks(root+"/settings", client.LocksOptions{KeepValues: true})),
+		orders:   must(client.OpenLocks(root+"/orders/"+tenant, client.LocksOptions{})),
+		settings: must(client.OpenLocks(root+"/settings", client.LocksOptions{})),
 		leaders:  must(client.OpenLocks(root+"/leaders", client.LocksOptions{})),
 		partner:  must(client.OpenSlots(root+"/partner", 2, client.SlotsOptions{})),
 	}

@@ -81,7 +81,7 @@ async function cacheCatalog() {
 
 /** The lock on the tenant's directory pauses all of its orders, except those locked through it. */
 function migrate() {
-	return orders.usingDirectory({ inherit: false }, async (directory) => {
+	return orders.usingDirectory(async (directory) => {
 		say("started");
 		let total = 0;
 		for (const id of orderIds) {

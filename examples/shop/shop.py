@@ -14,9 +14,9 @@ ORDERS = range(1, 6)
 class Shop:
     def __init__(self, root: str, name: str) -> None:
         self.name = name
-        self.orders = lockfs.Locks(f"{root}/orders/{lockfs.key_name(TENANT)}", keep_values=True)
+        self.orders = lockfs.Locks(f"{root}/orders/{lockfs.key_name(TENANT)}")
         self.partner = lockfs.Slots(f"{root}/partner", 2)
-        self.settings = lockfs.Locks(f"{root}/settings", keep_values=True)
+        self.settings = lockfs.Locks(f"{root}/settings")
         self.leaders = lockfs.Locks(f"{root}/leaders")
 
     def say(self, text: str) -> None:
@@ -75,7 +75,7 @@ class Shop:
 
     def migrate(self) -> None:
         """The directory's lock keeps everybody else from the tenant's orders."""
-        with self.orders.lock_directory(inherit=False) as tenant:
+        with self.orders.lock_directory() as tenant:
             self.say("started")
             total = 0
             for order in ORDERS:

@@ -38,7 +38,7 @@ func (l *KeyLock) Convert(ctx context.Context, mode Mode, o ConvertOptions) erro
 		return l.locks.keyError("convert", l.name, err)
 	}
 
-	if err := l.convert(ctx, mode, o.Try); err != nil {
+	if err := l.convertInTask(ctx, mode, o.Try); err != nil {
 		return l.locks.waitError(ctx, failedWait{op: "convert", name: l.name, mode: mode, heldMode: l.Mode()}, err)
 	}
 	return nil
@@ -54,6 +54,16 @@ func (l *KeyLock) validateConversion(mode Mode, o ConvertOptions) error {
 		return errSlotMode
 	}
 	return nil
+}
+
+// convertInTask is like convert, and also considers the process's locks above and below.
+func (l *KeyLock) convertInTask(ctx context.Context, mode Mode, isTry bool) error {
+	member := l.held.taskMember()
+	defer func() { tasks.setMode(member, l.Mode()) }()
+	if l.Mode().covers(mode) || l.held.knownEnd() != nil {
+		return l.convert(ctx, mode, isTry)
+	}
+	return tasks.request(ctx, member, mode, isTry, func(ctx context.Context) error { return l.convert(ctx, mode, isTry) })
 }
 
 // convert makes one conversion at a time, and gives up on a frozen daemon.

@@ -51,7 +51,7 @@ func TestKeysHaveSixModes(t *testing.T) {
 }
 
 func TestFailedConversionKeepsTheMode(t *testing.T) {
-	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+	onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		l := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
 		other := mustLockKey(t, locks, "k", client.LockOptions{Mode: client.CR})
 		ctx, cancel := context.WithCancel(t.Context())

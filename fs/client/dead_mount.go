@@ -32,7 +32,7 @@ func (w *deadMountWarner) noteFailure(path string, err error) {
 	if errors.Is(err, syscall.ENOTCONN) && w.recordFailure(time.Now()) {
 		slog.Warn("lockfs: the daemon of this mount has exited, and no new mount has appeared; "+
 			"if the daemon is running again, a container's volume still has the old mount: "+
-			"restart the container, and use the mount point's parent as its volume; see lockfs help install", "path", path)
+			"restart the container, and use the mount point's parent as its volume; see lockfs help containers", "path", path)
 	}
 }
 

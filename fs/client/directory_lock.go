@@ -22,41 +22,43 @@ func (l *DirectoryLock) Within(subdirectory *Locks) *Sublocks {
 // writers. Code that works on one key should lock only that key: two workers that each take a shared
 // lock on the directory, and then an exclusive one on a key, block each other.
 //
-// Only requests that are made through the result get past the lock. All others wait, even those of
-// the calling goroutine. LockTree needs a daemon of version 0.10 or later.
+// A request gets past the lock only if it is made through the result, or has the context from
+// [KeyLock.Context] and spells the directory alike. All others wait. One from the calling goroutine
+// fails with ErrDeadlock after 9 seconds. The directory also waits for that goroutine's own keys,
+// and fails in the same way, so lock it first.
 func (s *Locks) LockTree(ctx context.Context, o LockOptions) (*DirectoryLock, error) {
-	l, err := s.lockFile(ctx, directoryName, keyRequest{LockOptions: o, hasOwnTask: true})
+	return s.lockTree(ctx, keyRequest{LockOptions: o})
+}
+
+func (s *Locks) lockTree(ctx context.Context, r keyRequest) (*DirectoryLock, error) {
+	l, err := s.lockFile(ctx, directoryName, r)
 	if err != nil {
 		return nil, err
 	}
-	l.held.watchForLoss()
 	return &DirectoryLock{KeyLock: l, Sublocks: newSublocks(s, l)}, nil
 }
 
-// DoTree is like [Locks.Do] for the whole directory, which it locks with [Locks.LockTree].
+// DoTree is like [Locks.Do] for the whole directory, which it locks as [Locks.LockTree] does. If
+// the function requests a key with neither its lock nor its context, that fails with ErrDeadlock
+// immediately.
 func (s *Locks) DoTree(ctx context.Context, o LockOptions, work func(context.Context, *DirectoryLock) error) error {
+	l, err := s.lockTree(ctx, keyRequest{LockOptions: o, isBlock: true})
+	if err != nil {
+		return err
+	}
+	return joinLoss(runAndUnlock(ctx, l, work))
+}
+
+// LockDirectory is like [Locks.LockTree], but its result has no sublocks.
+func (s *Locks) LockDirectory(ctx context.Context, o LockOptions) (*KeyLock, error) {
 	l, err := s.LockTree(ctx, o)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return joinLoss(runAndUnlock(ctx, l, work))
+	return l.KeyLock, nil
 }
 
-// LockDirectory is like [Locks.LockTree], but infers who works for the holder: the calling goroutine
-// can still lock keys, and so can any goroutine that uses the context from [KeyLock.Context].
-//
-// Prefer LockTree, because a goroutine can serve others while the lock is held. Package net/http,
-// for example, runs all requests of a connection on one goroutine.
-func (s *Locks) LockDirectory(ctx context.Context, o LockOptions) (*KeyLock, error) {
-	return s.lockFile(ctx, directoryName, keyRequest{LockOptions: o})
-}
-
-// DoDirectory is like [Locks.Do] for the whole directory, which it locks with
-// [Locks.LockDirectory].
+// DoDirectory is like [Locks.DoTree], but its function gets no sublocks.
 func (s *Locks) DoDirectory(ctx context.Context, o LockOptions, work func(context.Context, *KeyLock) error) error {
-	l, err := s.LockDirectory(ctx, o)
-	if err != nil {
-		return err
-	}
-	return joinLoss(runAndUnlock(ctx, l, work))
+	return s.DoTree(ctx, o, func(ctx context.Context, l *DirectoryLock) error { return work(ctx, l.KeyLock) })
 }

@@ -2,14 +2,16 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
-func TestDirectoryLockAdmitsOnlyItsOwnTask(t *testing.T) {
+func TestDirectoryLockAdmitsOnlyItsContext(t *testing.T) {
 	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		var waiter <-chan error
 		must(t, locks.DoDirectory(t.Context(), client.LockOptions{}, func(ctx context.Context, l *client.KeyLock) error {
@@ -18,9 +20,33 @@ func TestDirectoryLockAdmitsOnlyItsOwnTask(t *testing.T) {
 			must(t, onNewGoroutine(func() error { return tryKey(t.Context(), locks, "k") }), client.ErrBusy)
 			waiter = inBackground(func() error { return locks.Do(t.Context(), "k", client.LockOptions{}, doNothing) })
 			<-l.Blocked()
-			return locks.Do(t.Context(), "k", client.LockOptions{Timeout: time.Minute}, doNothing)
+			must(t, tryKey(t.Context(), locks, "k"), client.ErrBusy)
+			err := locks.Do(t.Context(), "k", client.LockOptions{}, doNothing)
+			if !errors.Is(err, client.ErrDeadlock) || !strings.Contains(err.Error(), "directory.Do(") {
+				t.Errorf("the error without the context is %v, want a deadlock that shows a sublock", err)
+			}
+			return locks.Do(ctx, "k", client.LockOptions{Timeout: time.Minute}, doNothing)
 		}), nil)
 		must(t, <-waiter, nil)
+	})
+}
+
+func TestWaitForTheGoroutinesOwnLockIsLimited(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		locks := client.NewFakeLocks(client.LocksOptions{})
+		start := time.Now()
+		directory, err := locks.LockTree(t.Context(), client.LockOptions{})
+		must(t, err, nil)
+		must(t, locks.Do(t.Context(), "k", client.LockOptions{}, doNothing), client.ErrDeadlock)
+		if waited := time.Since(start); waited > 10*time.Second {
+			t.Errorf("the request failed after %v, want at most 10 s", waited)
+		}
+
+		time.AfterFunc(5*time.Second, func() { must(t, directory.Unlock(), nil) })
+		must(t, locks.Do(t.Context(), "k", client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
+			must(t, locks.DoDirectory(ctx, client.LockOptions{}, doNothing), client.ErrDeadlock)
+			return nil
+		}), nil)
 	})
 }
 
@@ -44,7 +70,7 @@ func TestDirectoryLockWaitsForKeys(t *testing.T) {
 func TestFailedMigrationMarksTheDirectory(t *testing.T) {
 	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		for _, want := range []bool{true, false} {
-			must(t, locks.DoDirectory(t.Context(), client.LockOptions{InvalidateOnError: true}, func(_ context.Context, l *client.KeyLock) error {
+			must(t, locks.DoDirectory(t.Context(), client.LockOptions{}, func(_ context.Context, l *client.KeyLock) error {
 				if got := l.Valid(); got != want {
 					t.Errorf("validity = %v, want %v", got, want)
 				}

@@ -21,15 +21,16 @@
 //
 //   - [Locks.Do] locks one key, such as an order ID, [Locks.DoAll] several, and [Locks.DoTree]
 //     all of them.
-//   - [LockOptions] choose one of the six modes, a timeout, a TTL, deadlock detection, and whether
-//     unfinished work marks the value.
+//   - [LockOptions] choose one of the six modes, a timeout, a TTL and deadlock detection.
 //   - [KeyLock.Value] and [KeyLock.SetValue] read and replace the value, which is the contents of
-//     the key's file and is visible on all hosts. [Locks.Watch] follows it.
+//     the key's file and is visible on all hosts. [Locks.Watch] follows it, and [KeyLock.Valid]
+//     says whether the last holder finished its work.
 //   - [KeyLock.Blocked] tells a holder that somebody wants its lock, and [KeyLock.Convert] changes
 //     the mode without releasing it.
 //   - [Locks.Lead] elects a leader, and [Locks.Observe] tells other processes who that is.
 //   - [Locks.LeadWithTTL] replaces a leader that stops calling [KeyLock.Renew].
-//   - [Locks.ObserveAll] follows a directory's members, and [Locks.WatchAll] all of its values.
+//   - [Locks.Register] lists a member of a service. [Locks.ObserveAll] follows a directory's members,
+//     and [Locks.WatchAll] all of its values.
 //   - [Locks.Status] says who holds a key, and how many wait.
 //   - [Slots.Do] lets at most N holders work at a time.
 //
@@ -49,8 +50,11 @@
 // # In a server
 //
 // Share one Locks among all handlers, and pass each request's context to Do, so that a client that
-// disconnects stops waiting. A waiting request needs a descriptor, but no thread; a waiting
-// conversion needs both. Set LocksOptions.Lazy if the server may start while the daemon is down.
+// disconnects stops waiting. Set LocksOptions.Lazy if the server may start while the daemon is down.
+//
+// All keys and slots on a mount share two descriptors and two threads, however many are held or
+// awaited. These stay for a second after the last release, during which umount fails with EBUSY.
+// Each lock by path has a descriptor of its own, and needs a thread while its conversion waits.
 //
 // For a directory per tenant, call OpenLocks in the handler, with Lazy and the tenant's KeyName as
 // the last part of the path. All Locks for one path take the same locks. Each checks the directory
@@ -84,8 +88,7 @@
 //	return work(ctx)
 //
 // After a revocation or a shutdown, the next holder waits for Unlock, for at most a second.
-// It does not wait for a lock that was requested with a TTL, as a persistent one, or from a daemon
-// before version 0.9.
+// It does not wait for a lock that was requested with a TTL, or as a persistent one.
 //
 // A process that was paused learns of the loss too late. To be safe against that, send the fencing
 // token, [HeldLock.Token], with each write to another system, and have that system reject any token
@@ -105,7 +108,7 @@
 // Pass the ioc.Adopt flag to Lock to take over an orphan lock of the same mode, from any host and
 // without waiting. The error matches [ErrNoOrphanLock] if there is no orphan lock, and [ErrBusy] if
 // it has a different mode. Pass both flags to keep the adopted lock persistent. [LockSlot] accepts
-// both flags too, so that a host can keep its slot across a reboot. See cmd/manual/locks.md for
+// both flags too, so that a host can keep its slot across a reboot. See cmd/manual/holds.md for
 // details.
 //
 // # Goroutines
@@ -113,21 +116,23 @@
 // Each call takes a separate lock, so two goroutines exclude each other just as two processes do.
 //
 // This applies to directories too: an exclusive lock on a directory keeps other goroutines from
-// locking the files below it. The goroutine that locked a directory may itself lock files below it,
-// and one that locked a file may lock the directory above. Other goroutines may do the same if they
-// use the context that [LockReentrant] returned for the first lock. If either lock is a key of
-// [Locks], the context from [Locks.Do] or from the first lock's Context method works too, provided
-// that both paths spell the directory alike. Keys need a daemon of version 0.10 or later to exclude
-// other goroutines in this way. [Locks.DoTree] infers none of this: it admits only the requests that
-// are made through its [DirectoryLock], which is safer in a server.
+// locking the files below it. A key gets past that lock only as a sublock of a [DirectoryLock], or
+// with the context of that very lock: the one from [Locks.DoTree], [Locks.DoDirectory],
+// [LockReentrant] or the lock's Context method. Both paths must spell the directory alike. A
+// directory that is locked as a key of its parent admits nobody. A request that waits for a lock
+// above or below it that its own goroutine has taken fails with [ErrDeadlock] within 10 seconds.
+//
+// Among locks by path, the goroutine that locked a directory may itself lock files below it, and
+// one that locked a file may lock the directory above. Other goroutines may do the same if they use
+// the context that LockReentrant returned for the first lock.
 //
 // Deadlock detection sees only processes, not goroutines. If two processes wait for each other's
 // locks, one request fails with [ErrDeadlock] after 10 seconds (the daemon's --deadlock-wait), even
 // if other goroutines would eventually release the locks. To prevent that, pass the ioc.NoDlckWt
 // flag with such requests. Requests of [Locks] are exempt unless you set DetectDeadlocks.
 //
-// The package starts one goroutine that serves all waits and channels in the process, and a few per
-// mount that monitor the lease. They exit when the last lock is released.
+// The package starts one goroutine that serves all waits and channels of locks by path, and a few per
+// mount. They exit within a second after the last lock is released.
 //
 // # Tests and other systems
 //
@@ -140,4 +145,7 @@
 // The mount may use the lock view or the posix view, but [Locks] and [Slots] require the lock view.
 // It may also be a bind mount of part of the tree, as in a container. cmd/manual/locks.md and
 // cmd/manual/values.md describe locks, tokens and values in general.
+//
+// [Locks], [Slots] and the Follow functions need lockfs 0.13 at format level 6. They check that
+// along with their directory, and fail with [ErrOldDaemon].
 package client

@@ -14,6 +14,7 @@ var (
 	errNotMounted = lockfile.ErrNotMounted
 	errView       = lockfile.ErrView
 	errRequest    = errors.New("the flags do not apply to the requested mode")
+	errEphemeral  = errors.New("the directory is ephemeral, so the values would vanish; set its attribute user.lockfs.ephemeral to keys")
 )
 
 // These tables map an errno to one of this package's errors. Each kind of operation has its own
@@ -31,8 +32,7 @@ var (
 	}
 	updateErrors = map[unix.Errno]error{
 		unix.ESTALE: ErrChanged, unix.EIO: ErrLost, unix.ENOTCONN: ErrLost, unix.ECONNABORTED: ErrLost,
-		// An older daemon does not know the ioctl.
-		unix.EOPNOTSUPP: ErrFormatLevel, unix.ENOTTY: ErrFormatLevel,
+		unix.EOPNOTSUPP: ErrFormatLevel, unix.EMEDIUMTYPE: errEphemeral,
 	}
 )
 
@@ -61,6 +61,14 @@ func pathError(op, path string, err error, meanings map[unix.Errno]error) error 
 func explainErrno(err error, meanings map[unix.Errno]error) error {
 	if errno, ok := errors.AsType[unix.Errno](err); ok && meanings[errno] != nil {
 		return fmt.Errorf("%w (%w)", meanings[errno], errno)
+	}
+	return err
+}
+
+// withoutPath unwraps an *fs.PathError, for a caller that adds the path itself.
+func withoutPath(err error) error {
+	if e, ok := err.(*fs.PathError); ok {
+		return e.Err
 	}
 	return err
 }

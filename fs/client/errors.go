@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"syscall"
 )
 
 // A failed call returns an *fs.PathError that wraps one of these errors, the context's error, or an
@@ -31,34 +32,30 @@ var (
 	// ErrTimeout means that [Locks] did not get a lock in time. The error also matches
 	// context.DeadlineExceeded.
 	ErrTimeout = errors.New("the lock was not granted in time")
-	// ErrOldDaemon means that the daemon is too old to support [Locks].
-	ErrOldDaemon = errors.New("the lockfs daemon is too old: locks by key need version 0.7 or later")
-	// ErrUnsupported is returned on systems other than Linux by every call that needs a mount. It
-	// also matches the error of a call that needs a newer daemon.
+	// ErrOldDaemon means that this host's daemon, or the cluster's format level, is too old for
+	// [Locks], [Slots] and the Follow functions. It also matches ErrUnsupported.
+	ErrOldDaemon error = oldDaemonError{}
+	// ErrUnsupported is returned on systems other than Linux by every call that needs a mount.
 	ErrUnsupported = fmt.Errorf("%w: lockfs runs only on Linux; use client.NewFakeLocks in tests", errors.ErrUnsupported)
 )
 
-// An oldDaemonError names a call or an option that needs a daemon of version 0.10.
-type oldDaemonError string
+type oldDaemonError struct{}
 
-func (e oldDaemonError) Error() string {
-	return string(e) + " needs lockfs 0.10 or later; upgrade the daemon"
+func (oldDaemonError) Error() string {
+	return "this package needs lockfs 0.13 at format level 6; upgrade the daemons, and run lockfs upgrade --now"
 }
 
 func (oldDaemonError) Unwrap() error { return ErrUnsupported }
 
-// A noListingsError means that the daemon is too old for the calls that follow a whole directory.
-type noListingsError struct{}
-
-func (noListingsError) Error() string {
-	return "following a directory needs lockfs 0.12 or later; upgrade the daemon"
-}
-
-func (noListingsError) Unwrap() error { return ErrUnsupported }
-
 // isOutage reports whether an error can end with a restart of the daemon or the end of a partition.
 func isOutage(err error) bool {
 	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrNotMounted)
+}
+
+// isShortage reports whether an error can end once other work has freed descriptors or memory.
+func isShortage(err error) bool {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return errno == syscall.EMFILE || errno == syscall.ENFILE || errno == syscall.ENOMEM || errno == syscall.ENOBUFS
 }
 
 // MaxSlots is the maximum number of slots in a directory.

@@ -17,7 +17,8 @@ type fakeLock struct {
 	options LockOptions
 	member  *taskMember
 	slot    int
-	blocked blockedSignal
+	isTerm  bool // its values are erased when it ends
+	blocked chan struct{}
 	held    context.Context // canceled with ErrUnlocked, or with the reason for a loss
 	cancel  context.CancelCauseFunc
 	expiry  *time.Timer // set at the grant, if there is a TTL
@@ -32,15 +33,15 @@ type fakeLock struct {
 	lastBlockedArrival uint64 // of the latest request that the holder has been told of
 }
 
-// newFakeLock must run on the application's goroutine, with owner.mu held.
-func newFakeLock(ctx context.Context, owner *FakeLocks, name string, r keyRequest) *fakeLock {
-	path := fmt.Sprintf("%p/%s", owner, name)
+// newFakeLock must be called with owner.mu held.
+func newFakeLock(owner *FakeLocks, name string, r keyRequest, member *taskMember) *fakeLock {
 	l := &fakeLock{
 		owner:   owner,
 		file:    owner.table.ensureFile(name),
 		options: r.LockOptions,
-		member:  tasks.join(ctx, newKeyMember(path, r), nil),
-		blocked: blockedSignal{channel: make(chan struct{}, 1)},
+		member:  member,
+		isTerm:  r.isLeader && !owner.table.keepsValues,
+		blocked: make(chan struct{}, 1),
 	}
 	l.held, l.cancel = context.WithCancelCause(context.Background())
 	return l
@@ -49,8 +50,6 @@ func newFakeLock(ctx context.Context, owner *FakeLocks, name string, r keyReques
 func (l *fakeLock) Slot() int { return l.slot }
 
 func (l *fakeLock) taskMember() *taskMember { return l.member }
-
-func (l *fakeLock) watchForLoss() {}
 
 func (l *fakeLock) afterLoss(report func(error)) (stop func()) {
 	stopReport := context.AfterFunc(l.held, func() {
@@ -82,7 +81,7 @@ func (l *fakeLock) Blocked() <-chan struct{} {
 		l.wantsNotices = true
 		l.owner.table.notifyIfBlocking(l)
 	}
-	return l.blocked.channel
+	return l.blocked
 }
 
 func (l *fakeLock) Err() error {
@@ -124,6 +123,7 @@ func (l *fakeLock) SetValue(value []byte) error {
 	l.file.value = bytes.Clone(value)
 	l.file.writerToken = l.token
 	l.file.isInvalid = false
+	l.file.isTermValue = l.isTerm && len(value) > 0
 	l.owner.table.noteChange()
 	return nil
 }
@@ -134,10 +134,12 @@ func (l *fakeLock) Unlock() {
 	l.owner.table.remove(l, ErrUnlocked)
 }
 
-func (l *fakeLock) unlockUnlessFrozen() bool {
+func (l *fakeLock) startUnlock() bool {
 	l.Unlock()
 	return true
 }
+
+func (l *fakeLock) awaitUnlock() bool { return true }
 
 func (l *fakeLock) readValidity() bool {
 	l.owner.mu.Lock()

@@ -16,7 +16,7 @@ import (
 // on every operating system. Pass its Locks field to the code under test. Its locks exclude only
 // other users of the same FakeLocks.
 //
-// It refuses a request that would deadlock immediately, where a daemon takes 10 seconds.
+// It breaks a cycle of waits immediately, where a daemon takes 10 seconds.
 type FakeLocks struct {
 	*Locks
 
@@ -48,25 +48,45 @@ func (f *FakeLocks) revoke(name string) {
 			l.isUnfinished = true
 			f.table.remove(l, fmt.Errorf("%w: it was revoked", ErrLost))
 		}
+		if file.member != nil {
+			f.table.removeMember(file)
+		}
 	}
 }
 
 func (f *FakeLocks) lock(ctx context.Context, name string, r keyRequest) (heldKey, error) {
-	f.mu.Lock()
-	l := newFakeLock(ctx, f, name, r)
-	granted, err := f.table.request(l, r.mode(), r.Try)
-	f.mu.Unlock()
-
-	if err == nil {
+	member := f.joinTask(ctx, name, r)
+	var l *fakeLock
+	err := tasks.request(ctx, member, r.mode(), r.Try, func(ctx context.Context) error {
+		f.mu.Lock()
+		l = newFakeLock(f, name, r, member)
+		granted, err := f.table.request(l, r.mode(), r.Try)
+		f.mu.Unlock()
+		if err != nil {
+			return err
+		}
 		select {
 		case <-granted:
-			return l, nil
+			return nil
 		case <-ctx.Done():
-			err = ctx.Err()
+			return ctx.Err()
 		}
+	})
+
+	switch {
+	case err == nil:
+		return l, nil
+	case l == nil:
+		tasks.leave(member)
+	default:
+		l.Unlock()
 	}
-	l.Unlock()
 	return nil, err
+}
+
+// joinTask must run on the application's goroutine.
+func (f *FakeLocks) joinTask(ctx context.Context, name string, r keyRequest) *taskMember {
+	return tasks.join(ctx, newKeyMember(fmt.Sprintf("%p/%s", f, name), r), nil)
 }
 
 func (f *FakeLocks) isLocked(ctx context.Context, name string) (bool, error) {
@@ -165,6 +185,13 @@ var fakeHolder = sync.OnceValue(func() Holder {
 })
 
 func (file *fakeFile) listHolders(path string) (listed []listedLock) {
+	if m := file.member; m != nil {
+		holder := fakeHolder()
+		holder.Mode = EX
+		holder.Since = m.since
+		holder.Token = m.token
+		listed = append(listed, listedLock{Holder: holder, path: path, hasWritten: true})
+	}
 	for _, l := range file.holders {
 		if l.mode == NL {
 			continue

@@ -84,7 +84,8 @@ func (f *FakeSlots) takeFreeSlot(ctx context.Context, o LockOptions) (heldKey, <
 		case reserved > 0:
 			reserved--
 		default:
-			l := newFakeLock(ctx, f.locks, file.name, keyRequest{LockOptions: o})
+			r := keyRequest{LockOptions: o}
+			l := newFakeLock(f.locks, file.name, r, f.locks.joinTask(ctx, file.name, r))
 			l.slot = slot
 			_, err := table.request(l, EX, true)
 			return l, nil, err
@@ -95,7 +96,7 @@ func (f *FakeSlots) takeFreeSlot(ctx context.Context, o LockOptions) (heldKey, <
 		return nil, nil, ErrBusy
 	}
 	for _, holder := range holders {
-		holder.blocked.notify(EX)
+		signal(holder.blocked)
 	}
 	return nil, table.nextChange(), nil
 }

@@ -25,7 +25,9 @@ type fakeFile struct {
 	waiters     []*fakeLock // including the holders that wait for a conversion
 	value       []byte
 	writerToken uint64 // of the lock that has set the value
+	isTermValue bool   // the value goes with that lock
 	isInvalid   bool
+	member      *fakeMember // nil unless one holds the name
 }
 
 // A fakeWait is a request or a conversion that has not been granted yet.
@@ -48,7 +50,7 @@ func newFakeTable(keepsValues bool) fakeTable {
 
 func (t *fakeTable) ensureFile(name string) *fakeFile {
 	if t.files[name] == nil {
-		t.files[name] = &fakeFile{name: name}
+		t.files[name] = &fakeFile{name: name, isInvalid: !t.keepsValues}
 	}
 	return t.files[name]
 }
@@ -87,6 +89,7 @@ func (t *fakeTable) remove(l *fakeLock, cause error) {
 	if l.isUnfinished && l.mode.writes() {
 		l.file.isInvalid = true
 	}
+	l.endTerm()
 	if l.mode != 0 {
 		l.file.holders = withoutLock(l.file.holders, l)
 		t.locksByTask[l.member.task]--
@@ -96,8 +99,17 @@ func (t *fakeTable) remove(l *fakeLock, cause error) {
 	}
 	tasks.leave(l.member)
 	t.withdraw(l)
-	if !l.file.isUsed() && !t.keepsValues && l.file != t.directory {
+	if isKeyFile := !t.keepsValues && l.file != t.directory; isKeyFile && !l.file.isUsed() && len(l.file.value) == 0 {
 		delete(t.files, l.file.name)
+	}
+}
+
+// endTerm erases a term's value, because its lock is about to end or to be converted below PW.
+func (l *fakeLock) endTerm() {
+	if l.mode.writes() && l.file.isTermValue {
+		l.file.value = nil
+		l.file.isTermValue = false
+		l.file.isInvalid = true
 	}
 }
 
@@ -174,10 +186,13 @@ func (t *fakeTable) grant(l *fakeLock) {
 		t.lastToken++
 		l.token = t.lastToken
 	}
+	if !l.wait.mode.writes() {
+		l.endTerm()
+	}
 	if l.mode != l.wait.mode {
 		l.mode = l.wait.mode
 		l.lastBlockedArrival = 0
-		l.blocked.setMode(l.mode)
+		clearSignal(l.blocked)
 	}
 	close(l.wait.granted)
 	l.wait = nil
@@ -271,6 +286,9 @@ func (t *fakeTable) blockers(l *fakeLock) iter.Seq[*fakeLock] {
 }
 
 func (t *fakeTable) isBlocked(l *fakeLock) bool {
+	if l.file.member != nil && l.wait.mode != NL {
+		return true
+	}
 	for range t.blockers(l) {
 		return true
 	}
@@ -323,7 +341,7 @@ func (t *fakeTable) notifyIfBlocking(holder *fakeLock) {
 	for _, l := range waitersInOrder(files) {
 		if l.wait.arrival > holder.lastBlockedArrival && t.conflicts(l, holder, holder.mode) {
 			holder.lastBlockedArrival = l.wait.arrival
-			holder.blocked.notify(holder.mode)
+			signal(holder.blocked)
 		}
 	}
 }

@@ -18,7 +18,7 @@ type Leader struct {
 
 // Watch yields a key's current value, and then each later one, without taking its lock. It may skip
 // values that are replaced quickly, and never yields the same value twice in a row. A key without a
-// value yields an empty slice that is not nil. Use LocksOptions.KeepValues for a setting.
+// value yields an empty slice that is not nil.
 //
 //	for value, err := range settings.Watch(ctx, "limit") {
 //		if err != nil {
@@ -33,9 +33,8 @@ type Leader struct {
 // partition or a frozen daemon has outlasted the host's lease. It continues with the current value
 // after the outage. An error is the last thing that it yields.
 //
-// All of a process's watches of one key share a stream. With LocksOptions.Lazy, the object's first
-// call sets up the directory, even if that call is Watch. After that, a watch creates nothing:
-// while the directory is missing, the value is empty.
+// All of a process's watches of one key share a stream. A watch creates nothing: while the
+// directory is missing, the value is empty.
 func (s *Locks) Watch(ctx context.Context, key string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		err := s.follow(ctx, key, valueSubject, func(state keyState) bool {
@@ -52,8 +51,7 @@ func (s *Locks) Watch(ctx context.Context, key string) iter.Seq2[[]byte, error] 
 
 // Observe is like [Locks.Watch], but yields a key's leader, and again whenever the leader or its
 // value changes. It yields nil if there is no leader, or if it cannot know. Changes arrive with a
-// delay, so protect other systems from a former leader with fencing tokens. Observe needs a daemon
-// of version 0.10 or later.
+// delay, so protect other systems from a former leader with fencing tokens.
 func (s *Locks) Observe(ctx context.Context, key string) iter.Seq2[*Leader, error] {
 	return func(yield func(*Leader, error) bool) {
 		err := s.follow(ctx, key, leaderSubject, func(state keyState) bool {

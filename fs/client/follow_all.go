@@ -13,20 +13,12 @@ import (
 // The map is nil while this host cannot tell, and empty while the directory is missing. It has only
 // the files that the caller may read. A file whose name [KeyName] gives for no key, or only by
 // truncating it, is listed under that name.
-//
-// WatchAll neither creates nor sets up the directory, but [OpenLocks] does so unless you set Lazy.
-// So set it in a program that only follows. WatchAll needs a daemon of version 0.12 or later.
 func (s *Locks) WatchAll(ctx context.Context) iter.Seq2[map[string][]byte, error] {
 	return followKeys(ctx, s, valuesSubject, (*listing).values)
 }
 
-// ObserveAll is like [Locks.WatchAll], but yields the directory's members. A member is a process
-// that holds a key in EX or PW, and has set its value. To register one, call [Locks.Lead] with a key
-// of its own.
-//
-// An outage ends every lock, and the members need a moment to return. So after an outage, a missing
-// member stays listed for one session TTL. If ObserveAll starts during the outage, it waits that
-// long before it yields an empty map.
+// ObserveAll is like [Locks.WatchAll], but yields the directory's members; see [Locks.Register]. A
+// process that holds a key in EX or PW, and has set its value, also counts as one.
 func (s *Locks) ObserveAll(ctx context.Context) iter.Seq2[map[string]Leader, error] {
 	return followKeys(ctx, s, membersSubject, (*listing).members)
 }

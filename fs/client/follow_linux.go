@@ -1,12 +1,12 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +19,7 @@ import (
 // A keyFollower rereads a key after each of its events. Silence proves nothing once the host's
 // lease has expired, so it also repeats its report with each new reading of the lease.
 //
-// It follows a whole directory in the same way, with the directory's lock file as the key's file.
+// For a whole directory, the daemon sends the changes instead; see follow_listing_linux.go.
 type keyFollower struct {
 	followedKey
 	dir     *keyDirectory
@@ -34,7 +34,7 @@ type keyFollower struct {
 func newKeyFollower(d *keyDirectory, key followedKey) *keyFollower {
 	f := &keyFollower{followedKey: key, dir: d, reports: make(latestReport, 1), wake: make(chan struct{}, 1)}
 	if key.subject.isDirectory() {
-		f.lister = newListingReader(d.path, key.subject)
+		f.lister = &listingReader{files: map[string]listedFile{}}
 	}
 	return f
 }
@@ -94,9 +94,13 @@ func (f *keyFollower) report(r keyReport) {
 }
 
 func (f *keyFollower) run(ctx context.Context) {
+	follow := f.followStream
+	if f.lister != nil {
+		follow = f.followListing
+	}
 	for {
 		f.currentRead = f.requestedRead.Load()
-		err := explainErrno(f.followStream(ctx), connectionErrors)
+		err := explainErrno(follow(ctx), connectionErrors)
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -106,7 +110,7 @@ func (f *keyFollower) run(ctx context.Context) {
 		case isOutage(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
 			f.reportOutage(ctx, err)
 		case f.lister != nil:
-			f.report(keyReport{err: f.lister.explain(err)})
+			f.report(keyReport{err: explainListingError(err, f.dir.path)})
 			return
 		default:
 			f.report(keyReport{err: err})
@@ -121,7 +125,7 @@ func (f *keyFollower) reportOutage(ctx context.Context, err error) {
 		err = fmt.Errorf("%w (%w)", ErrDisconnected, err)
 	}
 	if f.lister != nil {
-		f.lister.roster.noteOutage()
+		f.lister.hadOutage = true
 	}
 	f.report(keyReport{state: keyState{outage: err}})
 	deadMounts.noteFailure(f.dir.path, err)
@@ -145,7 +149,9 @@ func (f *keyFollower) reportMissingDirectory(ctx context.Context) {
 	if f.subject == valueSubject {
 		r.state = valueState(nil)
 	} else if f.lister != nil {
-		r.state = f.lister.stateOf(newListing())
+		f.lister.clear()
+		f.lister.hadOutage = false
+		r.state = listingState(newListing())
 	}
 	f.report(r)
 	select {
@@ -217,9 +223,6 @@ func (f *keyFollower) followStream(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if f.lister != nil {
-			f.lister.rest(ctx)
-		}
 	}
 }
 
@@ -230,7 +233,7 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	}
 	defer endTurn()
 
-	if exists, err := f.checkDirectory(); err != nil {
+	if exists, err := f.dir.checkMount(); err != nil {
 		return nil, err
 	} else if !exists {
 		return nil, errNoDirectory
@@ -248,13 +251,6 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	return &keyStream{target: target, events: events}, err
 }
 
-func (f *keyFollower) checkDirectory() (exists bool, _ error) {
-	if f.lister != nil {
-		return f.lister.checkDirectory(f.dir)
-	}
-	return f.dir.prepareForWatch()
-}
-
 func (f *keyFollower) subscribe(target streamTarget) (keyEvents, error) {
 	if target.path != f.file {
 		return joinDirectoryStream(target, filepath.Base(f.file))
@@ -263,11 +259,7 @@ func (f *keyFollower) subscribe(target streamTarget) (keyEvents, error) {
 	if err != nil {
 		return nil, err
 	}
-	events := fileEvents{stream: stream, subject: f.subject}
-	if f.subject.isDirectory() {
-		return directoryEvents{fileEvents: events, roster: &f.lister.roster}, nil
-	}
-	return events, nil
+	return fileEvents{stream: stream, subject: f.subject}, nil
 }
 
 func (f *keyFollower) findTarget() (streamTarget, error) {
@@ -309,12 +301,11 @@ func (f *keyFollower) refresh(ctx context.Context, s *keyStream) error {
 		return errReplaced
 	}
 
-	isDue := f.lister != nil && f.lister.isDue(s.lease)
-	if s.isCurrent && !isDue {
+	if s.isCurrent {
 		return nil
 	}
 	s.isCurrent = true
-	s.state, err = retryInterrupted(func() (keyState, error) { return f.readState(s.lease) })
+	s.state, err = retryInterrupted(f.readState)
 	switch {
 	case s.target.path == f.file:
 		return err
@@ -346,26 +337,13 @@ func (e fileEvents) take() (isChanged bool, err error) {
 	}
 	signal(e.stream.ready) // there may be more
 
-	for kind := range e.takeBuffered {
-		if e.subject.isChangedBy(kind) {
-			isChanged = true
-		}
-	}
-	return isChanged, nil
-}
-
-// takeBuffered yields the kind of each event that has been read in full.
-func (e fileEvents) takeBuffered(yield func(kind string) bool) {
 	for {
-		line, rest, isComplete := bytes.Cut(e.stream.buffered, []byte("\n"))
+		line, isComplete := e.stream.takeLine()
 		if !isComplete {
-			return
+			return isChanged, nil
 		}
-		e.stream.buffered = rest
-		kind, _, _ := bytes.Cut(line, []byte(" "))
-		if !yield(string(kind)) {
-			return
-		}
+		kind, _, _ := strings.Cut(line, " ")
+		isChanged = isChanged || e.subject.isChangedBy(kind)
 	}
 }
 
@@ -373,24 +351,15 @@ func (s subject) isChangedBy(eventKind string) bool {
 	switch eventKind {
 	case "blocking", "deadlock", "jeopardy":
 		return false
-	case "created":
-		// A new file has no value yet, and the rest after a read would delay the value that follows. A
-		// new hard link is left to the next poll.
-		return !s.isDirectory()
-	case "granted": // a member appears only with its value
+	case "granted", "converted", "released", "lost":
 		return s == leaderSubject
-	case "converted", "released", "lost":
-		return s == leaderSubject || s == membersSubject
 	default:
 		return true
 	}
 }
 
 // readState returns the state of a key without a file along with any error.
-func (f *keyFollower) readState(l lease.Reading) (keyState, error) {
-	if f.lister != nil {
-		return f.lister.read(l)
-	}
+func (f *keyFollower) readState() (keyState, error) {
 	if f.subject == valueSubject {
 		value, err := readUnlockedValue(f.file)
 		return valueState(value), err
@@ -419,8 +388,5 @@ func (f *keyFollower) readState(l lease.Reading) (keyState, error) {
 
 func (f *keyFollower) readStatus() (fileStatus, error) {
 	text, err := readFileWithFlags(f.file+statusSuffix, unix.O_SYNC) // for an exact "wrote"
-	if errors.Is(err, unix.EINVAL) {
-		err = oldDaemonError("Observe")
-	}
 	return parseStatus(string(text)), err
 }

@@ -1,188 +1,189 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"maps"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/fs/lease"
-	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-const valuesSuffix = "@nl,values"
-
-// After a read, a listingReader rests for a multiple of the time that it took. That merges a burst of
-// changes, and limits the cost of a large directory without delaying a small one.
-const (
-	restFactor = 3
-	maxRest    = 250 * time.Millisecond
-)
-
-// defaultSessionTTL stands in for the real one while a directory has always been missing.
-const defaultSessionTTL = 10 * time.Second
-
-// A listingReader reads a directory's values or members for a keyFollower.
+// A listingReader applies the lines of DIR/.lock@nl,follow=SUBJECT to a map. The daemon has all the
+// rules, so the map outlasts a stream.
 type listingReader struct {
-	dir     string
-	subject subject
+	files     map[string]listedFile
+	hadOutage bool // since the last stream that has reported a state
 
-	text    []byte
-	present *listing // parsed from text
-	roster  roster
-
-	isDraining bool
-	sessionTTL time.Duration
-	readAt     time.Duration // on the boottime clock, as is restUntil
-	restUntil  time.Duration
+	state  keyState
+	expiry time.Duration // of state, on the boottime clock
+	latest *listing      // a copy of files; nil if that has changed
 }
 
-func newListingReader(dir string, what subject) *listingReader {
-	return &listingReader{dir: dir, subject: what, present: newListing(), sessionTTL: defaultSessionTTL}
-}
-
-// checkDirectory fails unless the directory, which may be missing, is on a mount that can list it.
-func (r *listingReader) checkDirectory(d *keyDirectory) (exists bool, _ error) {
-	exists, err := d.checkMount()
-	if err != nil || exists {
-		return exists, err
+// followListing reports the directory's state for as long as one stream describes it. It always
+// fails.
+func (f *keyFollower) followListing(ctx context.Context) error {
+	stream, target, err := f.openListing(ctx)
+	if err != nil {
+		return err
 	}
-	// An older daemon must be refused now, and not when the directory appears. The search starts at the
-	// directory again, because the whole mount may have been missing a moment ago.
-	for path := r.dir; path != filepath.Dir(path); path = filepath.Dir(path) {
-		if _, err := os.Stat(filepath.Join(path, directoryName+valuesSuffix)); !isMissing(err) {
-			return path == r.dir, err
+	defer stream.close()
+
+	checkedAt := boottime.Now()
+	for {
+		startedAt := boottime.Now()
+		if err := f.lister.catchUp(stream); errors.Is(err, unix.ESTALE) {
+			return errReplaced
+		} else if err != nil {
+			return err
 		}
-	}
-	return false, errNoLockView
-}
+		// The daemon notices other changes of the path, but not that of a symbolic link.
+		if startedAt-checkedAt >= directoryPollInterval {
+			checkedAt = startedAt
+			if now, err := statTarget(f.file); isMissing(err) || (err == nil && now != target) {
+				return errReplaced
+			}
+		}
+		f.report(keyReport{state: f.lister.state, expiry: f.lister.expiry})
 
-// rest waits until it is time for another read, or until ctx is done.
-func (r *listingReader) rest(ctx context.Context) {
-	if left := r.restUntil - boottime.Now(); left > 0 {
 		select {
-		case <-time.After(left):
+		case <-stream.ready:
+		case <-f.wake:
+			f.currentRead = f.requestedRead.Load()
 		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }
 
-// isDue reports whether to read without an event. None marks a change of permissions, or the end of
-// the roster's wait.
-func (r *listingReader) isDue(l lease.Reading) bool {
-	return boottime.Now()-r.readAt >= l.PollInterval()
+func (f *keyFollower) openListing(ctx context.Context) (*eventStream, streamTarget, error) {
+	endTurn, err := f.dir.takeTurn(ctx)
+	if err != nil {
+		return nil, streamTarget{}, err
+	}
+	defer endTurn()
+	if exists, err := f.dir.checkMount(); err != nil {
+		return nil, streamTarget{}, err
+	} else if !exists {
+		return nil, streamTarget{}, errNoDirectory
+	}
+
+	alias := filepath.Join(f.dir.path, directoryName) + "@nl,follow=values"
+	if f.subject == membersSubject {
+		alias = filepath.Join(f.dir.path, directoryName) + "@nl,follow=members"
+	}
+	if f.lister.hadOutage {
+		alias += ",resume"
+	}
+	var stream *eventStream
+	target, err := statTarget(f.file)
+	if err == nil {
+		stream, err = openEventsFile(alias, nil)
+	}
+	switch {
+	case isMissing(err):
+		err = errReplaced
+	case errors.Is(err, unix.EINVAL):
+		err = ErrOldDaemon
+	}
+	return stream, target, err
 }
 
-func (r *listingReader) read(l lease.Reading) (keyState, error) {
+// catchUp applies the next report, if there is one.
+func (r *listingReader) catchUp(stream *eventStream) error {
 	startedAt := boottime.Now()
-	text, err := r.readText()
-	if err != nil {
-		return keyState{}, err
-	}
-	if !bytes.Equal(text, r.text) {
-		r.text = text
-		r.present = parseListing(string(text), r.subject)
-	}
-	if r.subject == membersSubject {
-		if err := r.checkForDrain(); err != nil {
-			return keyState{}, err
+	for {
+		line, isComplete := stream.takeLine()
+		if isComplete {
+			if r.apply(line, startedAt) {
+				signal(stream.ready) // there may be another
+				return nil
+			}
+			continue
+		}
+		// The daemon has a whole report ready before it sends the first byte.
+		if err := stream.read(); errors.Is(err, unix.EAGAIN) {
+			return nil
+		} else if err != nil {
+			return err
 		}
 	}
-	r.readAt = boottime.Now()
-	r.restUntil = r.readAt + min(restFactor*(r.readAt-startedAt), maxRest)
-	r.sessionTTL = l.SessionTTL
-	return r.stateOf(r.present), nil
 }
 
-func (r *listingReader) readText() ([]byte, error) {
-	name := filepath.Join(r.dir, directoryName+valuesSuffix)
-	fd, err := lockfile.OpenExisting(name, 0)
-	if err != nil {
-		return nil, err
+// apply reports whether a line ends a report. It ignores the lines and fields that it does not know.
+func (r *listingReader) apply(line string, readAt time.Duration) (isLast bool) {
+	switch kind, _, _ := strings.Cut(line, " "); kind {
+	case "clear":
+		r.clear()
+	case "value":
+		name, file := parseListedFile(line)
+		if r.files[name] != file {
+			r.files[name] = file
+			r.latest = nil
+		}
+	case "gone":
+		delete(r.files, ioc.Field(line, "name"))
+		r.latest = nil
+	case "end":
+		if r.latest == nil {
+			r.latest = &listing{files: maps.Clone(r.files)}
+		}
+		left, _ := strconv.Atoi(ioc.Field(line, "left"))
+		r.state = listingState(r.latest)
+		r.expiry = readAt + time.Duration(left)*time.Millisecond
+		r.hadOutage = false
+		return true
+	case "unknown":
+		r.state = keyState{outage: errNoList}
+		r.expiry = 0
+		r.hadOutage = true
+		return true
 	}
-	file := os.NewFile(uintptr(fd), name)
-	defer file.Close()
-
-	var text bytes.Buffer
-	text.Grow(len(r.text) + 2*bytes.MinRead) // each read(2) is a request to the daemon
-	_, err = text.ReadFrom(file)
-	return text.Bytes(), err
+	return false
 }
 
-// checkForDrain counts the start of the daemon's shutdown as a risk, because the members on this
-// host step down then, while the directory can still be read.
-func (r *listingReader) checkForDrain() error {
-	isDraining, err := askIfDraining(r.dir)
-	if isDraining && !r.isDraining {
-		r.roster.noteRisk()
-	}
-	r.isDraining = isDraining
-	return err
+const errNoList = disconnectedError("this host has no contact with its cluster, or has only just regained it")
+
+func (r *listingReader) clear() {
+	r.files = map[string]listedFile{}
+	r.latest = nil
 }
 
-// stateOf returns what to report if these files are present.
-func (r *listingReader) stateOf(present *listing) keyState {
-	if r.subject == valuesSubject {
-		return listingState(present)
+func parseListedFile(line string) (name string, file listedFile) {
+	for field, word := range ioc.Fields(line) {
+		switch field {
+		case "name":
+			name = word
+		case "host":
+			file.host = word
+		case "pid":
+			file.pid, _ = strconv.Atoi(word)
+		case "token":
+			file.token, _ = strconv.ParseUint(word, 10, 64)
+		case "data":
+			file.value = word
+		}
 	}
-	if members := r.roster.update(present, boottime.Now(), r.sessionTTL); members != nil {
-		return listingState(members)
-	}
-	return keyState{outage: errAwaitingMembers}
+	return name, file
 }
 
-const errAwaitingMembers = disconnectedError("no member has registered since the outage")
-
-// explain describes an error that ends a follower.
-func (r *listingReader) explain(err error) error {
+// explainListingError describes an error that ends the follower of a directory.
+func explainListingError(err error, dir string) error {
 	switch errno, _ := errors.AsType[unix.Errno](err); errno {
-	case unix.EINVAL:
-		return noListingsError{}
 	case unix.ENOTDIR:
 		return fmt.Errorf("%w; a file is in the place of the directory or of a parent", errno)
 	case unix.EACCES:
-		return addOwnerAndMode(fmt.Errorf("this user cannot list the directory (%w)", errno), r.dir)
+		return addOwnerAndMode(fmt.Errorf("this user cannot list the directory (%w)", errno), dir)
 	case unix.EFBIG:
 		return fmt.Errorf("the names and values in the directory exceed 16 MiB (%w); spread its keys over several directories", errno)
 	default:
 		return err
 	}
-}
-
-// maxEventReads is enough to empty a stream, unless events arrive as fast as they are read.
-const maxEventReads = 1024
-
-// directoryEvents is the stream of a directory that is being listed. It implements keyEvents.
-type directoryEvents struct {
-	fileEvents
-	roster *roster
-}
-
-// take empties the stream, so that one listing serves all of its events.
-func (e directoryEvents) take() (isChanged bool, _ error) {
-	for range maxEventReads {
-		if err := e.stream.read(); errors.Is(err, unix.EAGAIN) {
-			return isChanged, nil
-		} else if err != nil {
-			return false, err
-		}
-		for kind := range e.takeBuffered {
-			// An outage need not make a read fail. Members step down before their lease has expired,
-			// and this process may have been paused throughout.
-			if kind == "jeopardy" || kind == "safe" {
-				e.roster.noteRisk()
-				isChanged = true
-			} else if e.subject.isChangedBy(kind) {
-				isChanged = true
-			}
-		}
-	}
-	signal(e.stream.ready) // there may be more
-	return isChanged, nil
 }

@@ -73,13 +73,12 @@ func followPath[T any](ctx context.Context, path string, what subject, convert f
 
 const errNoLease = disconnectedError("the daemon does not answer, or has no contact with its cluster")
 
-// locateFollowed returns the name to follow, and its directory, which will never be set up.
+// locateFollowed returns the name to follow, and its directory.
 func locateFollowed(path string, what subject) (d *keyDirectory, name string, err error) {
 	d, err = openDirectory(path, LocksOptions{Lazy: true}, 0)
 	if err != nil {
 		return nil, "", err
 	}
-	d.wasUsed.Store(true)
 	if what.isDirectory() {
 		return d, directoryName, nil
 	}

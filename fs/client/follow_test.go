@@ -45,7 +45,7 @@ func TestWatchYieldsEachNewValueOfAKey(t *testing.T) {
 				must(t, l.SetValue([]byte(value)), nil)
 			}
 			mustBeValue(t, pullValues(t, locks.Watch(t.Context(), "a:1"))(), "2")
-			must(t, l.Unlock(), nil)
+			must(t, errors.Join(l.SetValue(nil), l.Unlock()), nil)
 		}
 	})
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -12,6 +11,9 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
+
+// statusSuffix turns a file's name into that of its status.
+const statusSuffix = "@nl,status"
 
 // isLocked implements keySource.
 func (d *keyDirectory) isLocked(ctx context.Context, name string) (bool, error) {
@@ -25,9 +27,11 @@ func (d *keyDirectory) isLocked(ctx context.Context, name string) (bool, error) 
 
 // readValue implements keySource.
 func (d *keyDirectory) readValue(ctx context.Context, name string) ([]byte, error) {
-	return d.inspect(ctx, func() ([]byte, error) { return readUnlockedValue(filepath.Join(d.path, name)) })
+	return d.inspect(ctx, func() ([]byte, error) { return readFile(filepath.Join(d.path, name)) })
 }
 
+// readUnlockedValue returns this host's copy of a value. Unlike read(2), it does not wait for the
+// cluster, so followers use it.
 func readUnlockedValue(file string) ([]byte, error) {
 	fd, err := lockfile.OpenExisting(file, unix.O_NONBLOCK)
 	if err != nil {
@@ -41,15 +45,13 @@ func readUnlockedValue(file string) ([]byte, error) {
 // readStatus implements keySource.
 func (d *keyDirectory) readStatus(ctx context.Context, name string) (fileStatus, error) {
 	text, err := d.inspect(ctx, func() ([]byte, error) { return readFile(filepath.Join(d.path, name) + statusSuffix) })
-	if errors.Is(err, unix.EINVAL) {
-		err = oldDaemonError("Status")
-	}
 	return parseStatus(string(text)), err
 }
 
 func isMissing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE) }
 
-// inspect reads something from a key's file. It returns nil if the key has no file.
+// inspect reads something from a key's file. It returns nil if the key has no file, and creates
+// nothing.
 func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -60,27 +62,43 @@ func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error))
 		}
 		defer endTurn()
 
-		if !d.isPrepared.Load() {
-			if err := d.prepare(); err != nil {
-				return nil, d.explain(err)
+		return d.readIfPresent(read)
+	}, ignore)
+}
+
+func (d *keyDirectory) readIfPresent(read func() ([]byte, error)) ([]byte, error) {
+	for {
+		if !d.isChecked.Load() {
+			if exists, err := d.checkMount(); err != nil || !exists {
+				return nil, err
 			}
+			d.isChecked.Store(true)
 		}
 		data, err := retryInterrupted(read)
 		if !isMissing(err) {
 			return data, explainErrno(err, connectionErrors)
 		}
-		if lockfile.CheckMounted(d.path) != nil { // the file is also missing if the whole mount is
-			return nil, d.explain(d.prepare())
+		if lockfile.CheckMounted(d.path) == nil {
+			return nil, nil
 		}
-		return nil, nil
-	}, ignore)
+		d.isChecked.Store(false) // the file is also missing if the whole mount is
+	}
 }
 
 // checkMount fails unless the directory, which may be missing, is on a mount that has a lease.
 // Unlike prepare, it creates nothing.
 func (d *keyDirectory) checkMount() (exists bool, _ error) {
+	exists, err := d.findMount()
+	if err != nil || exists {
+		return exists, err
+	}
+	// The whole mount may have been missing when the search began, and have come back during it.
+	return d.findMount()
+}
+
+func (d *keyDirectory) findMount() (exists bool, _ error) {
 	for path := d.path; ; path = filepath.Dir(path) {
-		_, err := os.Stat(path + "/.lock@nl,nodlckwt") // see prepare
+		err := checkDaemon(path)
 		if err == nil {
 			err = lockfile.CheckMounted(path)
 		}

@@ -16,16 +16,17 @@ type KeyLock struct {
 	conversion chan struct{} // has a value while a conversion or a renewal is in progress
 
 	// mode is what the application can rely on. The lock is stronger while a late upgrade is undone.
-	mode *atomic.Uint32
+	mode atomic.Uint32
 }
 
 func newKeyLock(locks *Locks, name string, o LockOptions, held heldKey) *KeyLock {
-	l := &KeyLock{locks: locks, name: name, options: o, held: held, conversion: make(chan struct{}, 1), mode: new(atomic.Uint32)}
+	l := &KeyLock{locks: locks, name: name, options: o, held: held, conversion: make(chan struct{}, 1)}
 	l.mode.Store(uint32(held.Mode()))
 	return l
 }
 
-// heldKey is the implementation behind a KeyLock: a *HeldLock, or a *fakeLock in tests.
+// heldKey is the implementation behind a KeyLock: a *channelLock, a descriptorLeader, or a *fakeLock
+// in tests.
 type heldKey interface {
 	Mode() Mode
 	Slot() int
@@ -36,13 +37,13 @@ type heldKey interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Err() error
 	Unlock()
-	// unlockUnlessFrozen is like Unlock, and returns false if it gave up waiting for the daemon.
-	unlockUnlessFrozen() bool
+	// startUnlock is the first half of Unlock. It returns true to its first caller, who may then call
+	// awaitUnlock. That returns false if it gave up waiting for the daemon.
+	startUnlock() bool
+	awaitUnlock() bool
 	readValidity() bool
 	taskMember() *taskMember
-	// watchForLoss keeps the result of knownEnd up to date.
-	watchForLoss()
-	// afterLoss calls report on another goroutine if the lock is lost before stop is called.
+	// afterLoss calls report if the lock is lost before stop is called. report must not block.
 	afterLoss(report func(reason error)) (stop func())
 	// knownEnd returns the reason for a loss, ErrUnlocked or nil, without asking the daemon.
 	knownEnd() error
@@ -65,17 +66,20 @@ func (l *KeyLock) Token() uint64 {
 	return l.held.Token()
 }
 
-// Value returns the key's value. Unless LocksOptions.KeepValues is set, the value is deleted when
-// the key's last lock is released.
+// Value returns the key's value, which is empty if it has none.
 func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
 
-// Valid returns false if an earlier holder was killed, was revoked or lost its host, and
-// nobody has set the value since. Like the value, that mark outlasts the key's last lock only with
-// LocksOptions.KeepValues. Valid also returns false once this lock is lost or released. See also
-// LockOptions.InvalidateOnError.
+// Valid reports whether all work under PW or EX has ended normally since the value was last set.
+// Work ends normally if the function passed to Do returns nil, or if you call Unlock, even from a
+// deferred call during a panic. An error, a panic, an exit and the loss of the lock all mark the
+// value invalid, and only SetValue clears the mark.
+//
+// A key without a file has no history, so a new key is invalid unless LocksOptions.KeepValues is
+// set. Valid also returns false once this lock is lost or released.
 func (l *KeyLock) Valid() bool { return l.held.readValidity() }
 
-// SetValue replaces the key's value. It needs PW or EX.
+// SetValue replaces the key's value, which outlives the lock unless it is a leader's. It needs PW
+// or EX. Set an empty value to let the key's file go with its last lock.
 func (l *KeyLock) SetValue(value []byte) error { return l.held.SetValue(value) }
 
 // Context returns a context that is canceled when the lock is released, lost or about to be lost.

@@ -26,7 +26,7 @@ type Holder struct {
 }
 
 // Status reports the holders and waiters of a key on all hosts, without taking its lock. Use it for
-// display, because the answer can be stale. It needs a daemon of version 0.10 or later.
+// display, because the answer can be stale.
 func (s *Locks) Status(ctx context.Context, key string) (KeyStatus, error) {
 	name, err := KeyName(key)
 	if err != nil {
@@ -57,7 +57,6 @@ type fileStatus struct {
 type listedLock struct {
 	Holder
 	path       string // empty for a lock on the file itself
-	job        string // what `lockfs run` is running, or "hold"
 	isHold     bool   // no process is using it
 	hasWritten bool   // the present value was set under this lock
 }
@@ -89,7 +88,6 @@ func parseListedLock(line string) (l listedLock) {
 	l.Command = ioc.Field(line, "comm")
 	l.Since, _ = time.Parse(time.RFC3339Nano, ioc.Field(line, "since"))
 	l.path = ioc.Field(line, "path")
-	l.job = ioc.Field(line, "job")
 	l.isHold = ioc.Field(line, "hold") == "1"
 	l.hasWritten = ioc.Field(line, "wrote") == "1"
 	if l.Mode.writes() {

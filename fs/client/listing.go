@@ -2,10 +2,9 @@ package client
 
 import (
 	"maps"
-	"strconv"
 	"strings"
 
-	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/keyname"
 )
 
 // A listing has a directory's values or its members. It is immutable, so iterators can share it.
@@ -22,35 +21,6 @@ type listedFile struct {
 }
 
 func newListing() *listing { return &listing{files: map[string]listedFile{}} }
-
-// parseListing parses the contents of DIR/.lock@nl,values. It ignores the lines and fields that it
-// does not understand, so that a later daemon can add some.
-func parseListing(text string, what subject) *listing {
-	l := newListing()
-	for line := range strings.Lines(text) {
-		if !strings.HasPrefix(line, "value ") {
-			continue
-		}
-		var name string
-		var file listedFile
-		for field, word := range ioc.Fields(line) {
-			switch field {
-			case "name":
-				name = word
-			case "host":
-				file.host = word
-			case "pid":
-				file.pid, _ = strconv.Atoi(word)
-			case "token":
-				file.token, _ = strconv.ParseUint(word, 10, 64)
-			case "data":
-				file.value = word
-			}
-		}
-		l.add(what, name, file)
-	}
-	return l
-}
 
 // add adds a file to a listing that is being built, if the file belongs there. The file has a token
 // if its holder wrote the value, and that is valid.
@@ -74,15 +44,27 @@ func (l *listing) equals(other *listing) bool {
 
 // byKey replaces the file names with keys. A file of no key keeps its name, unless a key has that.
 func (l *listing) byKey() *listing {
+	if !l.hasEscapedName() {
+		return l
+	}
 	files := make(map[string]listedFile, len(l.files))
 	for name, file := range l.files {
-		if key, isKey := keyOfName(name); isKey {
+		if key, isKey := keyname.Key(name); isKey {
 			files[key] = file
 		} else if _, isTaken := files[name]; !isTaken {
 			files[name] = file
 		}
 	}
 	return &listing{files: files}
+}
+
+func (l *listing) hasEscapedName() bool {
+	for name := range l.files {
+		if strings.Contains(name, "%") {
+			return true
+		}
+	}
+	return false
 }
 
 func (l *listing) values() map[string][]byte {

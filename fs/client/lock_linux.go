@@ -38,14 +38,15 @@ type HeldLock struct {
 	lostCtx  context.Context // canceled when the lock is lost, with the reason as its cause
 	markLost context.CancelCauseFunc
 
-	noticesMu  sync.Mutex // held while reading notices
-	lossReason string     // saved from the Lost notice, which can be read only once
+	noticesMu  sync.Mutex             // held by takeNotices
+	lossMu     sync.Mutex             // held by handleLoss
+	lossReason atomic.Pointer[string] // saved from the Lost notice, which can be read only once
 
 	mu    sync.Mutex
 	grant grant
 
 	watchLoss, watchBlocking sync.Once
-	blocked                  blockedSignal
+	blocked                  chan struct{}
 
 	watchMu sync.Mutex // guards watch and events
 	watch   *watch     // nil until Lost or Blocked is called
@@ -59,6 +60,10 @@ type HeldLock struct {
 // Lock creates the file if it does not exist. If path is a directory, it locks the directory, and
 // EX then excludes all locks below it. The caller needs read permission on the file, and also write
 // permission for CW, PW and EX. The flags are defined in package ioc; an example is ioc.HeadQue.
+//
+// In a directory of [Locks], a new file is like a key's: it starts invalid, and goes with its last
+// lock unless it has a value. The name must then be one that [KeyName] returns, or the error
+// matches fs.ErrInvalid.
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	return lockWithTTL(ctx, path, mode, 0, flags)
 }
@@ -70,7 +75,7 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 		return nil, pathError("lock", path, err, requestErrors)
 	}
 
-	l, err := lockAs(tasks.joinForPath(ctx, path), func(task uint32) (*HeldLock, error) {
+	l, err := lockAs(ctx, tasks.joinForPath(ctx, path), mode, joinFlags(flags), func(ctx context.Context, task uint32) (*HeldLock, error) {
 		r := ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: task, TTL: ttl}
 		return lockUnlessFrozen(ctx, answerLimit(r.Flags), r.Flags, func() (*HeldLock, error) { return lockPath(ctx, path, r) })
 	})
@@ -101,10 +106,10 @@ func lockPath(ctx context.Context, path string, r ioc.Request) (*HeldLock, error
 	}
 	fd, g, err := requestLock(ctx, file, r)
 	if err != nil {
-		return nil, err
+		return nil, explainKeyName(err, file)
 	}
 
-	l := newHeldLockWithGrace(fd, file, g, graceOf(file, r.Flags, r.TTL))
+	l := newHeldLockWithGrace(fd, file, g, graceOf(r.Flags, r.TTL))
 	l.isPersistent.Store(r.Flags&ioc.Persistent != 0)
 	l.isAdopted = r.Flags&ioc.Adopt != 0
 	return l, nil
@@ -151,11 +156,7 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 
 func newHeldLockWithGrace(fd int, path string, g grant, grace time.Duration) *HeldLock {
 	reading, _ := lease.Read(fd, grace) // if the daemon has exited, poll(2) reports that
-	return newHeldLockWithLease(fd, path, g, reading)
-}
-
-func newHeldLockWithLease(fd int, path string, g grant, reading lease.Reading) *HeldLock {
-	l := &HeldLock{path: path, fd: fd, grant: g, lease: reading, blocked: blockedSignal{channel: make(chan struct{}, 1)}}
+	l := &HeldLock{path: path, fd: fd, grant: g, lease: reading, blocked: make(chan struct{}, 1)}
 	l.unlockedCtx, l.unlock = context.WithCancel(context.Background())
 	l.lostCtx, l.markLost = context.WithCancelCause(context.Background())
 	return l
@@ -169,11 +170,9 @@ func newHeldLockWithLease(fd int, path string, g grant, reading lease.Reading) *
 //
 // If the daemon is frozen, Unlock returns after at most one session TTL, and the lock counts as
 // lost. It keeps waiting only for a persistent lock, or one whose descriptor may be shared.
-func (l *HeldLock) Unlock() { l.unlockUnlessFrozen() }
-
-func (l *HeldLock) unlockUnlessFrozen() bool {
+func (l *HeldLock) Unlock() {
 	if !l.refuseFurtherUse() {
-		return true
+		return
 	}
 	unlock := func() (any, error) {
 		l.uses.Wait()
@@ -189,10 +188,8 @@ func (l *HeldLock) unlockUnlessFrozen() bool {
 		ctx, limit = context.Background(), 0
 	}
 	if _, err := callUnlessFrozen(ctx, limit, unlock, ignore); err != nil {
-		l.markLost(fmt.Errorf("%w: %s", ErrLost, string(errNoAnswer)))
-		return false
+		l.markLost(errLostInSilence)
 	}
-	return true
 }
 
 // refuseFurtherUse makes later calls fail with ErrUnlocked, and interrupts those in progress. It
@@ -308,6 +305,7 @@ func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) e
 		return pathError("convert", l.path, err, heldErrors)
 	}
 
+	tasks.setMode(l.task, Mode(granted.Mode))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.grant = grantOf(granted)

@@ -197,6 +197,41 @@ func TestLossDuringAnotherEventKeepsItsReason(t *testing.T) {
 	})
 }
 
+func TestLossIsReportedWhileNoticesAreStalled(t *testing.T) {
+	onViews(t, func(t *testing.T, dir string) {
+		stalledFile, otherFile := filepath.Join(dir, "a"), filepath.Join(dir, "b")
+		stalled, other := mustLock(t, stalledFile, client.EX), mustLock(t, otherFile, client.EX)
+		defer stalled.Unlock()
+		defer other.Unlock()
+		defer client.StallNotices(stalled)()
+		stalled.Blocked()
+		other.Lost()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		withdrawn := make(chan error)
+		go func() {
+			_, err := client.Lock(ctx, stalledFile, client.EX, ioc.NoDlckWt)
+			withdrawn <- err
+		}()
+		waitUntil(t, "the request is listed", func() bool { return len(listing(t, "waiting", stalledFile)) == 1 })
+		cancel()
+		must(t, <-withdrawn, context.Canceled)
+
+		for _, l := range []*client.HeldLock{other, stalled} {
+			waitUntil(t, "the lock is listed", func() bool { return len(listing(t, "held", l.Path())) == 1 })
+			must(t, os.Remove(listing(t, "held", l.Path())[0]), nil)
+			waitUntil(t, "the loss of "+l.Path()+" is reported", func() bool {
+				select {
+				case <-l.Lost():
+					return true
+				default:
+					return false
+				}
+			})
+		}
+	})
+}
+
 func TestConvert(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file := filepath.Join(dir, "a")

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-func TestUnfinishedWorkMarksTheValueOnlyIfAsked(t *testing.T) {
+func TestUnfinishedWorkMarksTheValueByDefault(t *testing.T) {
 	endings := map[string]func() error{
 		"normal": func() error { return nil },
 		"error":  func() error { return errors.New("the work failed") },
@@ -20,9 +20,9 @@ func TestUnfinishedWorkMarksTheValueOnlyIfAsked(t *testing.T) {
 			return nil
 		},
 	}
-	for _, isAsked := range []bool{false, true} {
+	for _, keepsValid := range []bool{false, true} {
 		onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, _ func(string)) {
-			o := client.LockOptions{InvalidateOnError: isAsked, Shared: true}
+			o := client.LockOptions{KeepValidOnError: keepsValid, Shared: true}
 			for name, end := range endings {
 				writer, reader := name+"-writer", name+"-reader"
 				ended := make(chan any)
@@ -35,7 +35,7 @@ func TestUnfinishedWorkMarksTheValueOnlyIfAsked(t *testing.T) {
 					})
 				}()
 				<-ended
-				mustHaveValidity(t, locks, writer, !isAsked || name == "normal")
+				mustHaveValidity(t, locks, writer, keepsValid || name == "normal")
 				mustHaveValidity(t, locks, reader, true)
 			}
 		})
@@ -51,7 +51,7 @@ func mustHaveValidity(t *testing.T, locks *client.Locks, key string, want bool) 
 
 func TestUnlockIsANormalEndButAnExpiryIsNot(t *testing.T) {
 	onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, _ func(string)) {
-		o := client.LockOptions{InvalidateOnError: true}
+		var o client.LockOptions
 		must(t, mustLockKey(t, locks, "unlocked", o).Unlock(), nil)
 		mustHaveValidity(t, locks, "unlocked", true)
 

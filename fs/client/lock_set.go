@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 )
 
 // A LockSet holds the locks on several keys of [Locks]. It is safe for concurrent use.
@@ -37,16 +36,6 @@ func (s *Locks) LockAll(ctx context.Context, keys []string, o LockOptions) (*Loc
 		set.abandon(ctx)
 		return nil, err
 	}
-
-	var limit time.Duration
-	if o.Try {
-		limit = maxAnswerTime
-	}
-	checkLosses := func() (any, error) { return nil, set.Err() }
-	if _, err := callUnlessFrozen(ctx, limit, checkLosses, ignore); err != nil {
-		set.abandon(ctx)
-		return nil, s.keyError("lock", "", err)
-	}
 	return set, nil
 }
 
@@ -66,6 +55,11 @@ func (s *Locks) fillSet(ctx context.Context, set *LockSet, keys []string, o Lock
 		if len(set.locks) < len(keys) {
 			stop := l.held.afterLoss(func(reason error) { endWait(s.keyError("lock", l.name, reason)) })
 			defer stop()
+		}
+	}
+	for key, l := range set.locks {
+		if err := l.held.knownEnd(); err != nil {
+			return s.keyError("lock", "", fmt.Errorf("key %q: %w", key, err))
 		}
 	}
 	return nil
@@ -96,10 +90,16 @@ func (s *LockSet) Get(key string) *KeyLock { return s.locks[key] }
 // lost.
 func (s *LockSet) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
+	cancels := []context.CancelFunc{cancel}
 	for _, l := range s.locks {
-		ctx, _ = l.Context(ctx) // canceled along with the outermost context
+		ctx, cancel = l.Context(ctx)
+		cancels = append(cancels, cancel)
 	}
-	return ctx, cancel
+	return ctx, func() {
+		for _, cancel := range cancels {
+			cancel()
+		}
+	}
 }
 
 // Err returns an error that matches ErrLost if any of the locks was lost, and otherwise nil.
@@ -125,13 +125,19 @@ func (s *LockSet) markUnfinished() {
 	}
 }
 
-// unlockAll waits for a frozen daemon only once, and leaves the other locks to the background.
+// unlockAll sends all releases together, and waits for a frozen daemon only once.
 func (s *LockSet) unlockAll() error {
+	var keys []string
 	for key, l := range s.locks {
-		if !l.held.unlockUnlessFrozen() {
+		if l.held.startUnlock() {
+			keys = append(keys, key)
+		}
+	}
+	for i, key := range keys {
+		if l := s.locks[key]; !l.held.awaitUnlock() {
 			go func() {
-				for _, other := range s.locks {
-					other.held.Unlock()
+				for _, other := range keys[i+1:] {
+					s.locks[other].held.awaitUnlock() // so that its Err reports the silence too
 				}
 			}()
 			return fmt.Errorf("key %q: %w", key, l.Err())

@@ -38,23 +38,24 @@ type keySource interface {
 	// follow yields a key's or the directory's state, and again whenever it may have changed. It
 	// ends with an error.
 	follow(ctx context.Context, name string, s subject) iter.Seq2[keyState, error]
+	newMember(name string, value []byte) registeredMember
 }
 
 type keyRequest struct {
 	LockOptions
-	isLeader bool // see HeldLock.startTerm
+	isLeader bool // see Locks.Lead
 
-	hasOwnTask bool        // see Locks.LockTree
-	parent     *taskMember // of a sublock
+	isBlock bool        // see taskMember
+	parent  *taskMember // of a sublock
 }
 
-// LocksOptions configure [OpenLocks].
+// LocksOptions configure [OpenLocks]. Programs that share a directory need not agree on them.
 type LocksOptions struct {
-	// KeepValues keeps each key's file, and so its value, until you remove it. By default the
-	// directory is ephemeral: a file is deleted when its last lock is released.
+	// KeepValues keeps each key's file until you remove it. A new key is then valid, and a leader's
+	// value outlasts its term. By default, a file stays only while it has a lock or a value.
 	KeepValues bool
-	// Lazy defers checking the mount and setting up the directory to the first request, so that a
-	// server can start while the daemon is down.
+	// Lazy defers checking the mount to the first call, so that a server can start while the daemon
+	// is down. Only a request for a lock then creates the directory.
 	Lazy bool
 }
 
@@ -72,15 +73,16 @@ type LockOptions struct {
 	// DetectDeadlocks lets the request fail with ErrDeadlock if processes or goroutines wait for
 	// each other, and all of their requests take part in deadlock detection. That takes 10 seconds
 	// (the daemon's --deadlock-wait). A cycle between processes is then broken even if another
-	// goroutine would have resolved it. Daemons before version 0.10 miss a cycle within one process.
+	// goroutine would have resolved it.
 	DetectDeadlocks bool
 
-	// InvalidateOnError marks the value invalid unless the work under a PW or EX lock ends normally,
-	// so that the next holder can tell from [KeyLock.Valid]. Work ends normally if the function
-	// passed to Do returns nil, or if you call Unlock, even from a deferred call during a panic. An
-	// error, a panic, os.Exit and the loss of the lock all leave the mark. Use it together with
-	// LocksOptions.KeepValues. It needs a daemon of version 0.10 or later.
+	// InvalidateOnError makes [Slots] mark the value after failed work, as [Locks] does by default.
+	// It has no effect on Locks.
 	InvalidateOnError bool
+
+	// KeepValidOnError keeps [Locks] from marking the value if the work fails or the TTL expires.
+	// A holder that exits, is killed or is revoked still marks it. See [KeyLock.Valid].
+	KeepValidOnError bool
 }
 
 func (o LockOptions) mode() Mode {
@@ -140,6 +142,7 @@ func (s *Locks) lockFile(ctx context.Context, name string, r keyRequest) (*KeyLo
 		return nil, s.keyError("lock", name, err)
 	}
 
+	r.InvalidateOnError = !r.KeepValidOnError
 	held, err := s.source.lock(ctx, name, r)
 	if err != nil {
 		return nil, s.waitError(ctx, failedWait{op: "lock", name: name, mode: r.mode()}, err)
@@ -182,7 +185,7 @@ func (s *Locks) keyError(op, name string, err error) error {
 // Do locks a key, calls the given function, unlocks the key, and returns the function's error. The
 // function receives the context from [KeyLock.Context]. If the lock was lost before the function
 // returned, the error also matches ErrLost, because another process may have held the lock at the
-// same time.
+// same time. If the function fails or panics, the value is marked; see [KeyLock.Valid].
 func (s *Locks) Do(ctx context.Context, key string, o LockOptions, work func(context.Context, *KeyLock) error) error {
 	l, err := s.Lock(ctx, key, o)
 	if err != nil {
@@ -199,13 +202,15 @@ func joinLoss(err, loss error) error {
 	return errors.Join(loss, err)
 }
 
-// campaignPause is how long Lead waits before it campaigns again.
+// campaignPause is how long a candidate waits before it campaigns again.
 const campaignPause = 200 * time.Millisecond
 
 // Lead elects one leader among all callers with the same key, and runs the given function while
 // this caller is the leader. The function must return when its context is canceled. After a lost
-// lock or a daemon restart, Lead campaigns again. Lead returns once ctx is done, or once the
-// function has returned with the lock still held.
+// lock, a daemon restart or a shortage of descriptors or memory, Lead campaigns again. Lead returns
+// once ctx is done, or once the function has returned with the lock still held.
+//
+// A value that the leader sets is erased when its term ends, unless LocksOptions.KeepValues is set.
 //
 // The context is also canceled, with a cause that matches ErrLost, when the daemon starts to shut
 // down. The function should return within 2 seconds. After a shutdown or a revocation, the next
@@ -216,8 +221,8 @@ func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context,
 
 // LeadWithTTL is like [Locks.Lead], but replaces a leader that hangs. The leader loses its lock
 // unless it calls [KeyLock.Renew] at least once per TTL, and its successor then does not wait for
-// it. After a shutdown or a revocation, the successor waits for at most 3 seconds, or for one with
-// a daemon before version 0.12. A TTL of 0 means none.
+// it. After a shutdown or a revocation, the successor waits for at most 3 seconds. A TTL of 0
+// means none.
 func (s *Locks) LeadWithTTL(ctx context.Context, key string, ttl time.Duration, work func(context.Context, *KeyLock) error) error {
 	for {
 		l, err := s.lockKey(ctx, key, keyRequest{LockOptions: LockOptions{TTL: ttl}, isLeader: true})
@@ -225,7 +230,7 @@ func (s *Locks) LeadWithTTL(ctx context.Context, key string, ttl time.Duration, 
 			if err, loss := runAndUnlock(ctx, l, work); loss == nil {
 				return err
 			}
-		} else if !isOutage(err) && !errors.Is(err, ErrLost) {
+		} else if !isOutage(err) && !isShortage(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		deadMounts.noteFailure(s.dir, err)

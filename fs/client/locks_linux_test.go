@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -63,12 +64,64 @@ func TestOpenLocksRefusesWrongDirectory(t *testing.T) {
 		_, err := os.Stat(dir)
 		must(t, err, fs.ErrNotExist)
 	}
+}
 
-	ephemeral, _ := openNewLocks(t, lockView, client.LocksOptions{})
-	_, err := client.OpenLocks(ephemeral, client.LocksOptions{KeepValues: true})
-	must(t, err, syscall.EEXIST)
-	_, err = client.OpenLocks(filepath.Dir(ephemeral), client.LocksOptions{})
-	must(t, err, syscall.ENOTEMPTY)
+func TestProgramsMayDisagreeAboutKeepValues(t *testing.T) {
+	dir, plain := openNewLocks(t, lockView, client.LocksOptions{})
+	must(t, plain.Do(t.Context(), "a", client.LockOptions{}, setValueTo("1")), nil)
+	keeping, err := client.OpenLocks(dir, client.LocksOptions{KeepValues: true})
+	fixture.Must(t, err)
+	must(t, keeping.Do(t.Context(), "b", client.LockOptions{}, setValueTo("2")), nil)
+	_, err = client.OpenLocks(filepath.Dir(dir), client.LocksOptions{})
+	must(t, err, nil)
+	mustHaveValue(t, keeping, "a", "1")
+	mustHaveValue(t, plain, "b", "2")
+}
+
+func TestCallsByPathFollowTheRulesOfADirectoryOfKeys(t *testing.T) {
+	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
+	_, lockErr := client.TryLock(dir+"/order:7", client.EX)
+	updateErr := client.Update(t.Context(), dir, func(tx *client.Tx) error {
+		tx.Set("order:7", []byte("paid"))
+		return nil
+	})
+	for _, err := range []error{lockErr, updateErr} {
+		if !errors.Is(err, fs.ErrInvalid) || !strings.Contains(err.Error(), "order%3A7") {
+			t.Errorf("the error for an unescaped key is %v, want one that names its file", err)
+		}
+	}
+
+	l := mustLock(t, dir+"/order%3A7", client.EX)
+	must(t, tryKey(t.Context(), locks, "order:7"), client.ErrBusy)
+	mustUnlock(t, l)
+	fixture.Eventually(t, "the file is deleted", func() bool {
+		entries, err := os.ReadDir(dir)
+		return err == nil && len(entries) == 0
+	})
+}
+
+// exhaustDescriptors makes every open fail with EMFILE for a moment.
+func exhaustDescriptors(t *testing.T) {
+	var limit syscall.Rlimit
+	fixture.Must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	restored := make(chan error, 1)
+	time.AfterFunc(300*time.Millisecond, func() { restored <- syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit) })
+	t.Cleanup(func() { must(t, <-restored, nil) })
+	fixture.Must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}))
+}
+
+func TestCandidateOutlastsAShortageOfDescriptors(t *testing.T) {
+	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
+	t.Run("Lead", func(t *testing.T) {
+		exhaustDescriptors(t)
+		must(t, locks.Lead(t.Context(), "a", doNothing), nil)
+	})
+	t.Run("Campaign", func(t *testing.T) {
+		exhaustDescriptors(t)
+		l, err := client.Campaign(t.Context(), dir+"/b", []byte("address"))
+		fixture.Must(t, err)
+		mustUnlock(t, l)
+	})
 }
 
 func TestLazyLocksPrepareTheDirectoryAtTheFirstRequest(t *testing.T) {
@@ -152,17 +205,19 @@ func TestWatchFollowsTheNameOfAKey(t *testing.T) {
 	}
 }
 
-func TestWatchCreatesItsDirectoryOnlyOnce(t *testing.T) {
+func TestWatchFollowsADirectoryThatItDoesNotCreate(t *testing.T) {
 	top, err := os.MkdirTemp(lockView, "tenants")
 	fixture.Must(t, err)
-	locks, err := client.OpenLocks(top+"/acme/settings", client.LocksOptions{KeepValues: true, Lazy: true})
+	locks, err := client.OpenLocks(top+"/acme/settings", client.LocksOptions{Lazy: true})
 	fixture.Must(t, err)
 	next := pullValues(t, locks.Watch(t.Context(), "k"))
 	mustBeValue(t, next(), "")
-	fixture.Must(t, exec.Command("sh", "-c", "printf 1 >"+top+"/acme/settings/k").Run())
-	mustBeValue(t, next(), "1")
+	_, err = os.Stat(top + "/acme")
+	must(t, err, fs.ErrNotExist)
 
 	const create = "mkdir -p new/settings && printf 1 >new/settings/k && mv new acme"
+	fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+create).Run())
+	mustBeValue(t, next(), "1")
 	for _, remove := range []string{"rm -r acme", "mv acme old"} {
 		fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+remove).Run())
 		mustBeValue(t, next(), "")
@@ -174,15 +229,33 @@ func TestWatchCreatesItsDirectoryOnlyOnce(t *testing.T) {
 	}
 }
 
-func TestQuestionCreatesTheDirectory(t *testing.T) {
-	dir, _ := openNewLocks(t, lockView, client.LocksOptions{KeepValues: true})
+func TestQuestionsCreateNothing(t *testing.T) {
+	dir, _ := openNewLocks(t, lockView, client.LocksOptions{})
 	locks, err := client.OpenLocks(dir+"/acme", client.LocksOptions{Lazy: true})
 	fixture.Must(t, err)
-	for range 2 {
-		_, err = locks.Status(t.Context(), "k")
-		must(t, err, nil)
-		must(t, os.Remove(dir+"/acme"), nil)
+	slots, err := client.OpenSlots(dir+"/acme", 2, client.SlotsOptions{Lazy: true})
+	fixture.Must(t, err)
+	ask := func() {
+		_, statusErr := locks.Status(t.Context(), "k")
+		_, lockedErr := locks.Locked(t.Context(), "k")
+		_, valueErr := locks.ReadValue(t.Context(), "k")
+		_, slotsErr := slots.Status(t.Context())
+		must(t, errors.Join(statusErr, lockedErr, valueErr, slotsErr, firstError(locks.Observe(t.Context(), "k"))), nil)
 	}
+	ask()
+	fixture.Must(t, os.Mkdir(dir+"/acme", 0o755))
+	ask()
+	_, err = syscall.Getxattr(dir+"/acme", "user.lockfs.ephemeral", nil)
+	must(t, err, syscall.ENODATA)
+	fixture.Must(t, os.Remove(dir+"/acme"))
+	ask()
+	_, err = os.Stat(dir + "/acme")
+	must(t, err, fs.ErrNotExist)
+
+	elsewhere, err := client.OpenLocks(t.TempDir(), client.LocksOptions{Lazy: true})
+	fixture.Must(t, err)
+	_, err = elsewhere.ReadValue(t.Context(), "k")
+	must(t, err, client.ErrNotMounted)
 }
 
 func TestWatchesOfOneKeyShareAStream(t *testing.T) {

@@ -150,22 +150,66 @@ func TestManyWaitersForOneKeyTakeTurns(t *testing.T) {
 	})
 }
 
-func TestKeyKeepsItsValueOnlyIfAsked(t *testing.T) {
-	for keeps, want := range map[bool]string{true: "v", false: ""} {
+func mustHaveValue(t *testing.T, locks *client.Locks, key, want string) {
+	t.Helper()
+	must(t, locks.Do(t.Context(), key, client.LockOptions{Shared: true}, func(_ context.Context, l *client.KeyLock) error {
+		got, err := l.Value()
+		if string(got) != want {
+			t.Errorf("value of %s = %q, want %q", key, got, want)
+		}
+		return err
+	}), nil)
+}
+
+func setValueTo(value string) func(context.Context, *client.KeyLock) error {
+	return func(_ context.Context, l *client.KeyLock) error { return l.SetValue([]byte(value)) }
+}
+
+func TestValueOutlivesItsLock(t *testing.T) {
+	for _, keeps := range []bool{false, true} {
 		onBackends(t, client.LocksOptions{KeepValues: keeps}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 			l := mustLockKey(t, locks, "k", client.LockOptions{})
 			must(t, errors.Join(l.SetValue([]byte("v")), l.Unlock()), nil)
 			must(t, l.SetValue(nil), client.ErrUnlocked)
-			l = mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
-			if got, err := l.Value(); string(got) != want || err != nil {
-				t.Errorf("with KeepValues=%v, the value is %q, %v, want %q", keeps, got, err, want)
-			}
+			mustHaveValue(t, locks, "k", "v")
+			mustHaveValidity(t, locks, "k", true)
+		})
+	}
+}
+
+func TestKeyWithoutAValueHasNoHistory(t *testing.T) {
+	for _, keeps := range []bool{false, true} {
+		onBackends(t, client.LocksOptions{KeepValues: keeps}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+			mustHaveValidity(t, locks, "new", keeps)
+			must(t, locks.Do(t.Context(), "emptied", client.LockOptions{}, setValueTo("v")), nil)
+			must(t, locks.Do(t.Context(), "emptied", client.LockOptions{}, setValueTo("")), nil)
+			mustHaveValidity(t, locks, "emptied", keeps)
+		})
+	}
+}
+
+func TestTermErasesOnlyItsOwnValue(t *testing.T) {
+	for keeps, want := range map[bool]string{true: "address", false: ""} {
+		onBackends(t, client.LocksOptions{KeepValues: keeps}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+			must(t, locks.Do(t.Context(), "k", client.LockOptions{}, setValueTo("checkpoint")), nil)
+			must(t, locks.Lead(t.Context(), "k", doNothing), nil)
+			mustHaveValue(t, locks, "k", "checkpoint")
+
+			must(t, locks.Lead(t.Context(), "k", setValueTo("address")), nil)
+			mustHaveValue(t, locks, "k", want)
+			mustHaveValidity(t, locks, "k", keeps)
+
+			must(t, locks.Lead(t.Context(), "converted", func(ctx context.Context, l *client.KeyLock) error {
+				must(t, errors.Join(l.SetValue([]byte("address")), l.Convert(ctx, client.PR, client.ConvertOptions{})), nil)
+				mustHaveValue(t, locks, "converted", want)
+				return nil
+			}), nil)
 		})
 	}
 }
 
 func TestKeyCanBeInspectedWithoutItsLock(t *testing.T) {
-	for keeps, kept := range map[bool]string{true: "me", false: ""} {
+	for _, keeps := range []bool{false, true} {
 		onBackends(t, client.LocksOptions{KeepValues: keeps}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 			check := func(wantLocked bool, wantValue string) {
 				t.Helper()
@@ -181,9 +225,9 @@ func TestKeyCanBeInspectedWithoutItsLock(t *testing.T) {
 			must(t, l.SetValue([]byte("me")), nil)
 			check(true, "me")
 			must(t, l.Unlock(), nil)
-			check(false, kept)
+			check(false, "me")
 			mustLockKey(t, locks, "a:1", client.LockOptions{Shared: true})
-			check(true, kept)
+			check(true, "me")
 		})
 	}
 }
@@ -217,7 +261,7 @@ func TestDoReportsLoss(t *testing.T) {
 		})
 		must(t, err, client.ErrLost)
 		must(t, err, errWork)
-		err = locks.Do(t.Context(), "ttl", client.LockOptions{TTL: 50 * time.Millisecond}, func(ctx context.Context, _ *client.KeyLock) error {
+		err = locks.Do(t.Context(), "ttl", client.LockOptions{TTL: 50 * time.Millisecond, KeepValidOnError: true}, func(ctx context.Context, _ *client.KeyLock) error {
 			<-ctx.Done()
 			return nil
 		})

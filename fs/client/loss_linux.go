@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -19,7 +18,6 @@ import (
 //
 // Each lock has a deadline shortly before the host's lease expires. The channel is closed by that
 // deadline even if the daemon hangs. The context from [HeldLock.Context] is canceled earlier.
-// Daemons before version 0.4 do not report a deadline.
 func (l *HeldLock) Lost() <-chan struct{} {
 	l.watchLoss.Do(func() {
 		context.AfterFunc(l.unlockedCtx, l.setAlarm(false, l.markLost))
@@ -32,7 +30,7 @@ func (l *HeldLock) Lost() <-chan struct{} {
 // lock. Several requests may be coalesced into one value.
 func (l *HeldLock) Blocked() <-chan struct{} {
 	l.watchBlocking.Do(func() { go l.watchFor(unix.EPOLLPRI) })
-	return l.blocked.channel
+	return l.blocked
 }
 
 // Err returns nil unless the lock has been lost, in which case the error matches ErrLost and gives
@@ -60,20 +58,7 @@ func (l *HeldLock) Err() error {
 	return context.Cause(l.lostCtx)
 }
 
-// watchForLoss implements heldKey.
-func (l *HeldLock) watchForLoss() { l.Lost() }
-
-// afterLoss implements heldKey.
-func (l *HeldLock) afterLoss(report func(error)) (stop func()) {
-	watchTimer := time.AfterFunc(watchDelay, l.watchForLoss)
-	stopReport := context.AfterFunc(l.lostCtx, func() { report(context.Cause(l.lostCtx)) })
-	return func() {
-		watchTimer.Stop()
-		stopReport()
-	}
-}
-
-// knownEnd implements heldKey.
+// knownEnd returns the reason for a loss, ErrUnlocked or nil, without asking the daemon.
 func (l *HeldLock) knownEnd() error {
 	if err := context.Cause(l.lostCtx); err != nil {
 		return err
@@ -128,27 +113,63 @@ func (l *HeldLock) watchFor(events uint32) {
 	}
 }
 
-// handleEvents processes the epoll events of the lock's descriptor, and rearms the watch. It runs
-// on the poller's goroutine.
+// Reading a lock's notices can block: it waits for that file's pending commits, which can take
+// seconds during an outage. The poller therefore leaves it to other goroutines. Each of those ties
+// up an OS thread, so they take turns. Losses have turns of their own, because the daemon reports a
+// loss without waiting for anything.
+var (
+	noticeTurns = make(chan struct{}, maxNoticeReaders)
+	lossTurns   = make(chan struct{}, maxNoticeReaders)
+)
+
+const maxNoticeReaders = 16
+
+// handleEvents dispatches the epoll events of the lock's descriptor. It runs on the poller's
+// goroutine.
 func (l *HeldLock) handleEvents(events uint32) {
+	if events&pollFailed != 0 {
+		go l.runInTurn(lossTurns, l.handleLoss)
+		return
+	}
+
 	done, err := l.use()
 	if err != nil {
 		return
 	}
 	defer done()
+	l.rearm(0) // the lock may be lost before its notices have been read
+	go l.runInTurn(noticeTurns, l.handleNotices)
+}
 
-	if events&pollFailed != 0 {
-		l.handleLoss()
+// runInTurn waits for a turn, and then calls f unless the lock has been unlocked.
+func (l *HeldLock) runInTurn(turns chan struct{}, f func()) {
+	select {
+	case turns <- struct{}{}:
+		defer func() { <-turns }()
+	case <-l.unlockedCtx.Done():
 		return
 	}
-	blockingModes, _ := l.takeNotices()
-	for _, mode := range blockingModes {
-		l.blocked.notify(mode)
+	if done, err := l.use(); err == nil {
+		defer done()
+		f()
 	}
+}
 
+// handleNotices passes the lock's blocking notices on, and resumes watching for more.
+func (l *HeldLock) handleNotices() {
+	for _, mode := range l.takeNotices() {
+		if mode != 0 { // otherwise it was still waiting; if it is in the way after its grant, it is told again
+			signal(l.blocked)
+		}
+	}
+	l.rearm(unix.EPOLLPRI)
+}
+
+// rearm watches for the loss of the lock, and for those of the given events that were asked for.
+func (l *HeldLock) rearm(events uint32) {
 	l.watchMu.Lock()
 	defer l.watchMu.Unlock()
-	if err := l.watch.arm(l.events); err != nil {
+	if err := l.watch.arm(l.events & events); err != nil {
 		l.markLost(watchError(err))
 	}
 }
@@ -160,30 +181,44 @@ func watchError(err error) error {
 }
 
 // takeNotices drains the lock's notices, and returns the modes in which they say that it was
-// blocking a request. If the lock was lost, it also returns the reason, even if an earlier call
-// consumed the notice of the loss.
-func (l *HeldLock) takeNotices() (blockingModes []Mode, reason string) {
+// blocking a request.
+func (l *HeldLock) takeNotices() (blockingModes []Mode) {
 	l.noticesMu.Lock()
 	defer l.noticesMu.Unlock()
+	return l.readNotices()
+}
+
+// readNotices is takeNotices without the mutex. It saves the reason of a loss.
+func (l *HeldLock) readNotices() (blockingModes []Mode) {
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(l.fd) })
 		if err != nil {
-			return blockingModes, l.lossReason
+			return blockingModes
 		}
 		switch n.Kind {
 		case ioc.Blocking:
 			blockingModes = append(blockingModes, Mode(n.Mode))
 		case ioc.Lost:
-			l.lossReason = ioc.Field(n.Line, "reason")
+			l.lossReason.Store(new(ioc.Field(n.Line, "reason")))
 		}
 	}
 }
 
 // handleLoss marks the lock as lost, with the reason from the daemon's notice if there is one.
 func (l *HeldLock) handleLoss() {
+	l.lossMu.Lock()
+	defer l.lossMu.Unlock()
+
+	// A call to takeNotices that started before the loss may be blocked. Wait for it only if it can
+	// have taken the Lost notice, in which case it is about to return.
+	l.readNotices()
+	if l.lossReason.Load() == nil {
+		l.takeNotices()
+	}
+
 	err := ErrLost
-	if _, reason := l.takeNotices(); reason != "" {
-		err = fmt.Errorf("%w: %s", ErrLost, reason)
+	if reason := l.lossReason.Load(); reason != nil && *reason != "" {
+		err = fmt.Errorf("%w: %s", ErrLost, *reason)
 	}
 	l.markLost(err)
 }

@@ -6,6 +6,7 @@ package client
 // number alone, because other processes use the same numbers. So only we know that the key is nested.
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ var errUnseenProcess = errors.New("cannot lock a key under its directory's lock,
 	"run the daemon in the host's PID namespace")
 
 // addDirectory records that m has locked a directory through the given file, until m leaves its task.
-func (r *taskRegistry) addDirectory(m *taskMember, file string, l *HeldLock) {
+func (r *taskRegistry) addDirectory(m *taskMember, file string, l heldKey) {
 	if m == nil {
 		return
 	}
@@ -30,9 +31,8 @@ func (r *taskRegistry) addDirectory(m *taskMember, file string, l *HeldLock) {
 	m.task.directories = append(m.task.directories, directory)
 }
 
-// checkNesting returns an error if m's request would wait for a directory that its task holds. It can
-// block on the daemon.
-func (r *taskRegistry) checkNesting(m *taskMember, o LockOptions) error {
+// checkNesting returns an error if m's request would wait for a directory that its task holds.
+func (r *taskRegistry) checkNesting(ctx context.Context, m *taskMember, o LockOptions) error {
 	if m == nil || o.Try {
 		return nil
 	}
@@ -42,7 +42,14 @@ func (r *taskRegistry) checkNesting(m *taskMember, o LockOptions) error {
 
 	for _, d := range directories {
 		conflicts := strings.HasPrefix(m.path, d.member.path+"/") && d.mode().excludes(o.mode().intent())
-		if conflicts && d.isUnseen() {
+		if !conflicts {
+			continue
+		}
+		isUnseen, err := callUnlessFrozen(ctx, 0, func() (bool, error) { return d.isUnseen(), nil }, ignore)
+		if err != nil {
+			return err
+		}
+		if isUnseen {
 			return errUnseenProcess
 		}
 	}

@@ -49,7 +49,7 @@ func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*Held
 var errTurnLost = errors.New("the turn on this host was lost")
 
 func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
-	l, err := lockAs(tasks.joinForSlot(ctx, dir), func(task uint32) (*HeldLock, error) {
+	l, err := lockAs(ctx, tasks.joinForSlot(ctx, dir), EX, flags, func(ctx context.Context, task uint32) (*HeldLock, error) {
 		return lockSlot(ctx, dir, flags&^ioc.Persistent, task)
 	})
 	if err != nil {

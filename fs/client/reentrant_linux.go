@@ -85,7 +85,7 @@ func newShare(ctx context.Context, l *HeldLock, release func()) (context.Context
 	r := &ReentrantLock{
 		lock: l, outer: innermostShare(ctx), turn: make(chan struct{}, 1), release: release, users: 1,
 	}
-	return context.WithValue(ctx, reentrantKey{}, r), r
+	return context.WithValue(withEnclosingLock(ctx, l.task), reentrantKey{}, r), r
 }
 
 func innermostShare(ctx context.Context) *ReentrantLock {

@@ -3,11 +3,13 @@ package client
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/keyname"
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
@@ -28,6 +30,15 @@ func explainRefusal(err error, path string, meanings map[unix.Errno]error) error
 	default:
 		return explainErrno(err, meanings)
 	}
+}
+
+// explainKeyName describes the error for a file whose directory admits only the names of keys.
+func explainKeyName(err error, file string) error {
+	dir, name := filepath.Split(file)
+	if !errors.Is(err, unix.EINVAL) || !keyname.IsUnescaped(name) || !lockfile.ChecksKeyNames(dir) {
+		return err
+	}
+	return fmt.Errorf("%w: the directory is for keys, and this key's file is %s; see KeyName", fs.ErrInvalid, keyname.Of(name))
 }
 
 func explainNoLocks(path string) error {

@@ -26,9 +26,11 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 	if r.Flags&ioc.Adopt != 0 {
 		return adoptLock(file, r)
 	}
+	untilAnswer, endRequest := context.WithCancel(context.Background())
+	defer endRequest()
 	for {
 		fd, err := awaitQuorum(ctx, r.Flags, func() (int, error) {
-			return openUnlessCanceled(ctx, func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+			return openUnlessCanceled(ctx, func() (int, error) { return lockfile.OpenKey(untilAnswer, file, unix.O_NONBLOCK) })
 		})
 		if err != nil {
 			return -1, grant{}, err
@@ -90,26 +92,6 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 
 // awaitResult waits until an asynchronous request is granted or refused, or ctx is done.
 func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
-	return pollRequest(ctx, fd, flags, pollResult, readResult)
-}
-
-// awaitKey is like awaitResult, but does not find out whether the value is valid. That takes one
-// small call instead of two large ones.
-func awaitKey(ctx context.Context, fd int, mode Mode) (grant, error) {
-	if mode == NL { // see pollResult
-		return awaitResult(ctx, fd, 0)
-	}
-	return pollRequest(ctx, fd, 0, unix.EPOLLIN, func(fd int, events uint32) (grant, error) {
-		if t, err := ioc.TokenOf(fd); err == nil {
-			return grant{mode: Mode(t.Mode), token: t.Token}, nil
-		}
-		return readResult(fd, events)
-	})
-}
-
-// pollRequest calls read after each of the given epoll events, for as long as it returns
-// errWaiting.
-func pollRequest(ctx context.Context, fd int, flags ioc.Flags, awaited uint32, read func(fd int, events uint32) (grant, error)) (grant, error) {
 	answered := make(chan uint32, 2) // room for a second event if ctx is done
 	w, err := newWatch(fd, func(events uint32) { answered <- events })
 	if err != nil {
@@ -118,7 +100,7 @@ func pollRequest(ctx context.Context, fd int, flags ioc.Flags, awaited uint32, r
 	defer w.stop()
 
 	for ended := ctx.Done(); ; {
-		if err := w.arm(awaited); err != nil {
+		if err := w.arm(pollResult); err != nil {
 			return grant{}, err
 		}
 		select {
@@ -130,7 +112,7 @@ func pollRequest(ctx context.Context, fd int, flags ioc.Flags, awaited uint32, r
 			// descriptor now would leave an orphan lock.
 			ended = nil
 		case events := <-answered:
-			if g, err := read(fd, events); !errors.Is(err, errWaiting) {
+			if g, err := readResult(fd, events); !errors.Is(err, errWaiting) {
 				return g, err
 			}
 		}
@@ -141,10 +123,6 @@ func pollRequest(ctx context.Context, fd int, flags ioc.Flags, awaited uint32, r
 // result's Mode is 0 if the request is still waiting.
 func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Lock(fd, r) })
-	if errors.Is(err, unix.EINVAL) && r.Task != 0 { // daemons before version 0.4 reject Task
-		r.Task = 0
-		return sendRequest(fd, r)
-	}
 	if errors.Is(err, unix.EINVAL) {
 		if info, infoErr := ioc.InfoOf(fd); infoErr == nil && info.View == ioc.ViewDlmfs {
 			err = ErrView

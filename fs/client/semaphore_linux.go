@@ -31,10 +31,10 @@ import (
 //
 // A free slot therefore wakes only one waiter, and N slots with W waiters cost N+W requests rather
 // than N·W. A try-lock cannot jump the queue, because the head is already waiting for every slot.
-// When a process dies, its descriptors are closed, which releases its locks and withdraws its
-// requests. A process that is merely stopped (SIGSTOP) blocks the others only briefly, because its
-// place at the head of the queue, and any slot granted to it meanwhile, have a TTL. If the queue
-// stands still for a second although a slot is free, any waiter may take that slot; see slotLookout.
+// When a process dies, the daemon releases its locks and withdraws its requests. A process that is
+// merely stopped (SIGSTOP) blocks the others only briefly, because its place at the head of the
+// queue, and any slot granted to it meanwhile, have a TTL. If the queue stands still for a second
+// although a slot is free, any waiter may take that slot; see slotLookout.
 // The limit of N does not depend on the queue; the slots' own locks enforce it. After N is lowered,
 // the holders of the removed slots count until they finish; see usableSlots.
 
@@ -83,7 +83,7 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 			l, err = lockPersistentSlot(ctx, dir, all)
 		default:
 			limit := time.Duration(n) * answerLimit(all) // a try-lock may try every slot
-			l, err = lockAs(tasks.joinForSlot(ctx, dir), func(task uint32) (*HeldLock, error) {
+			l, err = lockAs(ctx, tasks.joinForSlot(ctx, dir), EX, all, func(ctx context.Context, task uint32) (*HeldLock, error) {
 				return lockUnlessFrozen(ctx, limit, all, func() (*HeldLock, error) { return lockSlot(ctx, dir, all, task) })
 			})
 		}
@@ -94,6 +94,7 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 
 // slotTerms describe a request for any slot of a directory.
 type slotTerms struct {
+	requester  slotRequester
 	flags      ioc.Flags
 	queueFlags ioc.Flags     // for the lock on DIR/.queue
 	heldFlags  ioc.Flags     // added to flags once a slot has been chosen
@@ -108,12 +109,31 @@ type slotTerms struct {
 }
 
 func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*HeldLock, error) {
-	return awaitSlot(ctx, dir, slotTerms{flags: flags, queueFlags: flags & ioc.HeadQue, task: task, inherited: inheritedSlots(dir)})
+	slot, err := awaitSlot(ctx, dir, slotTerms{
+		requester:  descriptorRequester{dir: dir},
+		flags:      flags,
+		queueFlags: flags & ioc.HeadQue,
+		task:       task,
+		inherited:  inheritedSlots(dir),
+	})
+	if err != nil {
+		return nil, err
+	}
+	file := slot.request.(*descriptorRequest)
+	l := newHeldLockWithGrace(file.fd, file.path, file.grant, graceOf(flags, 0))
+	l.slot = slot.number
+	return l, nil
+}
+
+// A grantedSlot is the result of awaitSlot.
+type grantedSlot struct {
+	number  int
+	request slotRequest
 }
 
 // awaitSlot waits in the directory's queue and then locks a free slot. If the number of slots
 // changes in the meantime, it requests the slots again, but keeps its place in the queue.
-func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, error) {
+func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*grantedSlot, error) {
 	mayWait := terms.flags&ioc.NoQueue == 0
 	var place *queuePlace
 	if mayWait && !terms.isLikeKey {
@@ -139,8 +159,8 @@ func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, err
 
 		order := withoutSlots(slotOrder(dir, survey.usable), terms.inherited)
 		s := slotSearch{dir: dir, survey: survey, slotTerms: terms, place: place}
-		s.pending = map[int]*slotRequest{}
-		s.results = make(chan slotResult, len(order))
+		s.pending = map[int]slotRequest{}
+		s.answered = make(chan struct{}, 1)
 		s.freeSlots = withoutSlots(order, survey.held)
 		terms.recent.moveToFront(s.freeSlots)
 		s.busySlots = withoutSlots(order, s.freeSlots)

@@ -47,14 +47,11 @@ func withoutOtherLocks(dir string, size int, numbers []int) []int {
 	if len(numbers) == 0 || numbers[len(numbers)-1] <= size {
 		return numbers
 	}
-	highest, isKnown := highestSlot(dir)
-	return slices.DeleteFunc(numbers, func(number int) bool { return isKnown && number > max(highest, size) })
-}
-
-// highestSlot returns the highest number that a slot has ever had. Daemons before 0.12 do not know it.
-func highestSlot(dir string) (highest int, isKnown bool) {
 	highest, err := strconv.Atoi(readAttribute(dir, "highest-slot"))
-	return highest, err == nil
+	if err != nil { // it is unknown for a semaphore that was set up before version 0.12
+		return numbers
+	}
+	return slices.DeleteFunc(numbers, func(number int) bool { return number > max(highest, size) })
 }
 
 // hasRunningHolder tells a call that will finish from a hold, with which an operator has taken the
@@ -62,7 +59,7 @@ func highestSlot(dir string) (highest int, isKnown bool) {
 func hasRunningHolder(path string) bool {
 	if text, err := readFile(path + statusSuffix); err == nil {
 		return slices.ContainsFunc(parseStatus(string(text)).held, func(l listedLock) bool {
-			return l.Mode == EX && !isHoldOnSlot(path, l)
+			return l.Mode == EX && !l.isHold
 		})
 	}
 
@@ -79,16 +76,6 @@ func hasRunningHolder(path string) bool {
 		isHold := slices.Contains(lines, "hold=1") && slices.Contains(lines, "orphan=1")
 		return slices.Contains(lines, "mode=EX") && !isHold
 	})
-}
-
-// isHoldOnSlot also recognizes a hold by its job, because a daemon of 0.10 does not mark holds. A
-// command could have the same name, so the job is ignored if the daemon is certain to be newer.
-func isHoldOnSlot(path string, l listedLock) bool {
-	if l.isHold || l.job != "hold" {
-		return l.isHold
-	}
-	_, isDaemonNewer := highestSlot(filepath.Dir(path))
-	return !isDaemonNewer
 }
 
 // usableSlots closes one slot, from the top, for each holder above those that remain. Counting the

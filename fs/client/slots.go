@@ -35,7 +35,8 @@ type SlotsOptions struct {
 
 // Lock waits for a free slot. Waiters are served in order of arrival. It is otherwise like
 // [Locks.Lock], except that the mode is always EX. Each slot has its own tokens, and keeps its own
-// value. Deadlock detection follows the wait only if there is a single slot.
+// value, which failed work marks only with LockOptions.InvalidateOnError. Deadlock detection
+// follows the wait only if there is a single slot.
 func (s *Slots) Lock(ctx context.Context, o LockOptions) (*KeyLock, error) {
 	if o.mode() != EX {
 		return nil, s.files.keyError("lock slot", "", errSlotMode)

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,9 @@ func OpenSlots(dir string, n int, o SlotsOptions) (*Slots, error) {
 	return &Slots{files: newLocks(d.path, d), source: &slotDirectory{files: d}}, nil
 }
 
+// warnedDirectories has the paths that setUpSlots has warned of.
+var warnedDirectories sync.Map
+
 func (d *keyDirectory) setUpSlots() error {
 	_, err := openSemaphore(d.path, d.slots)
 	count, hasOtherCount := errors.AsType[*SlotCountError](err)
@@ -65,16 +69,19 @@ func (d *slotDirectory) lockSlot(ctx context.Context, o LockOptions) (heldKey, e
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // an overdue try-lock must stop
 
-	return lockAs(tasks.joinForSlot(ctx, d.files.path), func(task uint32) (*HeldLock, error) {
-		terms.task = task
-		return awaitQuorum(ctx, flags, func() (*HeldLock, error) {
-			check := func() (any, error) { return nil, d.check(ctx) }
-			if _, err := callUnlessFrozen(ctx, answerLimit(flags), check, ignore); err != nil {
-				return nil, err
-			}
-			return callUnlessFrozen(ctx, limit, func() (*HeldLock, error) { return d.await(ctx, terms) }, (*HeldLock).Unlock)
-		})
+	member := tasks.joinForSlots(ctx, d.files.path)
+	terms.task = member.taskNumber()
+	l, err := lockOnChannel(ctx, member, o, func(ctx context.Context) (*channelLock, error) {
+		check := func() (any, error) { return nil, d.check(ctx) }
+		if _, err := callUnlessFrozen(ctx, answerLimit(flags), check, ignore); err != nil {
+			return nil, err
+		}
+		return callUnlessFrozen(ctx, limit, func() (*channelLock, error) { return d.await(ctx, terms) }, (*channelLock).Unlock)
 	})
+	if err != nil {
+		return nil, err
+	}
+	return l, nil
 }
 
 // listSlots implements slotSource.
@@ -103,17 +110,24 @@ func (d *slotDirectory) check(ctx context.Context) error {
 	return d.files.explain(d.files.prepare())
 }
 
-func (d *slotDirectory) await(ctx context.Context, terms slotTerms) (*HeldLock, error) {
+func (d *slotDirectory) await(ctx context.Context, terms slotTerms) (*channelLock, error) {
 	if !d.inheritsNoSlots.Load() {
 		terms.inherited = inheritedSlots(d.files.path)
 		d.inheritsNoSlots.Store(len(terms.inherited) == 0)
 	}
-	l, err := awaitSlot(ctx, d.files.path, terms)
-	if err == nil {
-		d.recent.add(l.slot)
-	}
+	requester := &channelRequester{dir: d.files, wantsNotice: wantsNotice(0, terms.ttl)}
+	defer requester.awaitReleases()
+	terms.requester = requester
+
+	slot, err := awaitSlot(ctx, d.files.path, terms)
 	if errors.Is(err, unix.EAGAIN) && !d.files.hasLease() { // it has expired during the try-lock
 		err = unix.EIO
 	}
-	return l, explainRefusal(err, d.files.path, keyErrors)
+	if err != nil {
+		return nil, explainRefusal(err, d.files.path, keyErrors)
+	}
+	d.recent.add(slot.number)
+	l := slot.request.(channelSlotRequest).lock
+	l.slot = slot.number
+	return l, nil
 }

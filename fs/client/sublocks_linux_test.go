@@ -14,7 +14,7 @@ func TestSublocksReachASubdirectory(t *testing.T) {
 	must(t, err, nil)
 
 	must(t, tenants.DoTree(t.Context(), client.LockOptions{}, func(ctx context.Context, all *client.DirectoryLock) error {
-		must(t, tryKey(ctx, orders, "7"), client.ErrBusy)
+		must(t, tryKey(t.Context(), orders, "7"), client.ErrBusy)
 		return all.Within(orders).Do(ctx, "7", tryLock, doNothing)
 	}), nil)
 }

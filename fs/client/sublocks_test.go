@@ -14,12 +14,13 @@ import (
 
 var tryLock = client.LockOptions{Try: true}
 
-func TestTreeLockAdmitsOnlyItsSublocks(t *testing.T) {
+func TestTreeLockAdmitsItsSublocks(t *testing.T) {
 	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		must(t, locks.DoTree(t.Context(), client.LockOptions{}, func(ctx context.Context, tenant *client.DirectoryLock) error {
-			must(t, tryKey(ctx, locks, "a"), client.ErrBusy)
+			must(t, tryKey(ctx, locks, "a"), nil)
+			must(t, tryKey(t.Context(), locks, "a"), client.ErrBusy)
 			must(t, onNewGoroutine(func() error { return tenant.Do(t.Context(), "a", tryLock, doNothing) }), nil)
-			must(t, tenant.DoAll(ctx, []string{"a", "b"}, tryLock, func(ctx context.Context, _ *client.LockSet) error {
+			must(t, tenant.DoAll(t.Context(), []string{"a", "b"}, tryLock, func(ctx context.Context, _ *client.LockSet) error {
 				must(t, tenant.Do(ctx, "b", tryLock, doNothing), client.ErrBusy)
 				return tryKey(ctx, locks, "c")
 			}), client.ErrBusy)

@@ -2,20 +2,24 @@ package client
 
 // This file decides which task a request belongs to. The daemon lets one task lock both a directory
 // and the files below it, but makes different tasks exclude each other.
+//
+// A request joins the task of a directory's lock only if the caller passes that lock, as the parent
+// of a sublock or in a context. A goroutine's other requests share a task too, which lets the
+// daemon find deadlocks among goroutines, and spares a nested key the pause behind a wanted
+// directory. That is a guess, so it is never made where it would get a key past another lock.
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 )
 
-// A task is a goroutine that holds or requests locks, together with the goroutines that work for
-// it.
+// A task is a set of requests and locks that the daemon treats as one owner's.
 type task struct {
 	number    uint32 // see ioc.Request.Task
-	members   int
+	members   memberSet
+	users     int  // the members, and the goroutines whose task it is
 	isRetired bool // a lock may have outlived its HeldLock, so the number must not be reused
 
 	directories []ownDirectory
@@ -33,25 +37,37 @@ type taskMember struct {
 	task      *task
 	goroutine uint64
 	path      string // absolute
-	isKey     bool   // requested through Locks
-	hasLeft   bool
+	kind      memberKind
+	isBlock   bool        // its goroutine releases it when a callback returns
+	parent    *taskMember // of a sublock
+	admitted  []string    // the paths of the locks in its task that it may pass
 
-	// An explicit member has its parent's task, or else one of its own. It neither adopts the task of
-	// a goroutine or a context, nor passes its own on to them.
-	isExplicit bool
-	parent     *taskMember
+	mode     Mode         // 0 until the request is sent
+	knownEnd func() error // see heldKey; may be nil
+	hasLeft  bool
+	changed  chan struct{} // nil unless somebody waits for it to leave or to change its mode
 }
+
+type memberKind uint8
+
+const (
+	pathMember      memberKind = iota // requested by a function that takes a path
+	keyMember                         // a key of Locks
+	directoryMember                   // the directory of Locks
+	slotMember                        // one of Slots
+)
 
 // newKeyMember must run on the application's goroutine.
 func newKeyMember(file string, r keyRequest) *taskMember {
-	return &taskMember{
-		goroutine:  goroutineID(),
-		path:       lockedPath(file),
-		isKey:      true,
-		isExplicit: r.hasOwnTask || r.parent != nil,
-		parent:     r.parent,
+	m := &taskMember{goroutine: goroutineID(), path: lockedPath(file), kind: keyMember, isBlock: r.isBlock, parent: r.parent}
+	if m.path != file {
+		m.kind = directoryMember
 	}
+	return m
 }
+
+// lockedPath returns the path of the file or directory that a lock file stands for.
+func lockedPath(file string) string { return strings.TrimSuffix(file, "/"+directoryName) }
 
 func (m *taskMember) taskNumber() uint32 {
 	if m == nil {
@@ -60,72 +76,108 @@ func (m *taskMember) taskNumber() uint32 {
 	return m.task.number
 }
 
-// A taskRegistry has the tasks of the process. It reuses their numbers, because a number is part of
-// an alias, and opening a name that the kernel has never seen takes twice as long.
+// dir returns the parent of m's path, with a final slash.
+func (m *taskMember) dir() string { return m.path[:strings.LastIndexByte(m.path, '/')+1] }
+
+func (m *taskMember) isAbove(other *taskMember) bool {
+	rest, hasPrefix := strings.CutPrefix(other.path, m.path)
+	return hasPrefix && strings.HasPrefix(rest, "/")
+}
+
+func (m *taskMember) hasEnded() bool { return m.hasLeft || (m.knownEnd != nil && m.knownEnd() != nil) }
+
+// admits reports whether a request passes m if it has m's context. A directory that is locked as a
+// key admits nobody, and between two locks by path, only LockReentrant passes a task on.
+func (m *taskMember) admits(request *taskMember) bool {
+	switch m.kind {
+	case directoryMember:
+		return m.isAbove(request) || m.path == request.path
+	case pathMember:
+		return m.isAbove(request) && request.kind != pathMember
+	default:
+		return false
+	}
+}
+
+// A taskRegistry has the tasks of the process. It reuses their numbers, because a busy process would
+// run out of them within a day.
 type taskRegistry struct {
 	mu          sync.Mutex // also guards all tasks and their members
-	byGoroutine map[uint64]goroutineTask
+	goroutines  map[uint64]*goroutineLocks
 	freeNumbers []uint32
 	lastNumber  uint32
 }
 
-// A goroutineTask is the task of a goroutine's first request. The goroutine stays in that task for
-// as long as it has any requests or locks.
-type goroutineTask struct {
-	task     *task
-	requests int
+// goroutineLocks exists for as long as a goroutine has any requests or locks.
+type goroutineLocks struct {
+	members memberSet
+	task    *task // that of its first request that has nothing to do with a directory's lock, or nil
 }
 
-var tasks = taskRegistry{byGoroutine: map[uint64]goroutineTask{}}
-
-// lockedPath returns the path of the file or directory that a lock file stands for.
-func lockedPath(file string) string { return strings.TrimSuffix(file, "/"+directoryName) }
+var tasks = taskRegistry{goroutines: map[uint64]*goroutineLocks{}}
 
 // join assigns m to a task. reentrant is the enclosing lock of LockReentrant, or nil.
 func (r *taskRegistry) join(ctx context.Context, m, reentrant *taskMember) *taskMember {
-	if m.isExplicit {
-		return r.joinExplicitly(m)
-	}
 	enclosing := enclosingLockOf(ctx)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	own := r.byGoroutine[m.goroutine]
-	m.task = enclosing.findTask(m.isNestedIn)
-	if m.task == nil && reentrant != nil && !reentrant.hasLeft {
-		m.task = reentrant.task
-	}
-	if m.task == nil {
-		m.task = own.task
-	}
-	if m.task == nil {
-		m.task = enclosing.findTask(m.isKeyNextTo)
-	}
-	if m.task == nil {
-		m.task = &task{number: r.takeNumber()}
+	own := r.goroutines[m.goroutine]
+	if own == nil {
+		own = &goroutineLocks{}
+		r.goroutines[m.goroutine] = own
 	}
 
-	m.task.members++
-	if own.task == nil {
-		own.task = m.task
-		own.task.members++ // the goroutine itself
+	switch owner := m.findOwner(enclosing); {
+	case owner != nil:
+		m.task = owner.task
+		m.admitted = append(slices.Clone(owner.admitted), owner.path)
+	case m.kind == directoryMember:
+		m.task = r.newTask()
+	default:
+		r.guessTask(m, own, enclosing, reentrant)
 	}
-	own.requests++
-	r.byGoroutine[m.goroutine] = own
+	m.task.users++
+	m.task.members.add(m)
+	own.members.add(m)
 	return m
 }
 
-func (r *taskRegistry) joinExplicitly(m *taskMember) *taskMember {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// findOwner returns the innermost lock that the caller has passed and that admits m, or nil.
+func (m *taskMember) findOwner(enclosing *enclosingLock) *taskMember {
 	// If the parent's task has just ended, its number may already be another task's.
-	if m.parent != nil && m.parent.task.members > 0 {
-		m.task = m.parent.task
-	} else {
-		m.task = &task{number: r.takeNumber()}
+	if m.parent != nil && m.parent.task.users > 0 {
+		return m.parent
 	}
-	m.task.members++
-	return m
+	return enclosing.find(func(outer *taskMember) bool { return outer.admits(m) })
+}
+
+// guessTask gives m the task of the work that it seems to be part of, or else a new one.
+func (r *taskRegistry) guessTask(m *taskMember, own *goroutineLocks, enclosing *enclosingLock, reentrant *taskMember) {
+	isSafe := func(t *task) bool { return t.members.findRelative(m, func(*taskMember) bool { return true }) == nil }
+	isOwnDirectory := func(outer *taskMember) bool {
+		return outer.kind == directoryMember && outer.goroutine == m.goroutine && isSafe(outer.task)
+	}
+	isNeighbor := func(outer *taskMember) bool {
+		return m.kind == keyMember && outer.kind == keyMember && outer.dir() == m.dir() && isSafe(outer.task)
+	}
+
+	if reentrant != nil && !reentrant.hasLeft && isSafe(reentrant.task) {
+		m.task = reentrant.task
+	} else if directory := enclosing.find(isOwnDirectory); directory != nil && m.kind != pathMember {
+		m.task = directory.task
+		return
+	} else if own.task != nil && isSafe(own.task) {
+		m.task = own.task
+	} else if neighbor := enclosing.find(isNeighbor); neighbor != nil {
+		m.task = neighbor.task
+	} else {
+		m.task = r.newTask()
+	}
+	if own.task == nil {
+		own.task = m.task
+		own.task.users++
+	}
 }
 
 func (r *taskRegistry) leave(m *taskMember) {
@@ -135,18 +187,19 @@ func (r *taskRegistry) leave(m *taskMember) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.hasLeft = true
+	m.noteChange()
 	m.task.directories = slices.DeleteFunc(m.task.directories, func(d ownDirectory) bool { return d.member == m })
-	r.dropMember(m.task)
-	if m.isExplicit {
+	m.task.members.remove(m)
+	r.dropUser(m.task)
+
+	own := r.goroutines[m.goroutine]
+	own.members.remove(m)
+	if !own.members.isEmpty() {
 		return
 	}
-
-	own := r.byGoroutine[m.goroutine]
-	own.requests--
-	r.byGoroutine[m.goroutine] = own
-	if own.requests == 0 {
-		delete(r.byGoroutine, m.goroutine)
-		r.dropMember(own.task)
+	delete(r.goroutines, m.goroutine)
+	if own.task != nil {
+		r.dropUser(own.task)
 	}
 }
 
@@ -160,32 +213,21 @@ func (r *taskRegistry) retire(m *taskMember) {
 	m.task.isRetired = true
 }
 
-func (r *taskRegistry) takeNumber() uint32 {
+func (r *taskRegistry) newTask() *task {
 	if last := len(r.freeNumbers) - 1; last >= 0 {
 		number := r.freeNumbers[last]
 		r.freeNumbers = r.freeNumbers[:last]
-		return number
+		return &task{number: number}
 	}
 	r.lastNumber++
-	return r.lastNumber
+	return &task{number: r.lastNumber}
 }
 
-func (r *taskRegistry) dropMember(t *task) {
-	t.members--
-	if t.members == 0 && !t.isRetired {
+func (r *taskRegistry) dropUser(t *task) {
+	t.users--
+	if t.users == 0 && !t.isRetired {
 		r.freeNumbers = append(r.freeNumbers, t.number)
 	}
-}
-
-// isNestedIn reports whether m needs the task of an enclosing lock in order to be granted. Between
-// two locks by path, only LockReentrant passes a task on.
-func (m *taskMember) isNestedIn(outer *taskMember) bool {
-	isAboveOrBelow := strings.HasPrefix(m.path, outer.path+"/") || strings.HasPrefix(outer.path, m.path+"/")
-	return isAboveOrBelow && (m.isKey || outer.isKey)
-}
-
-func (m *taskMember) isKeyNextTo(outer *taskMember) bool {
-	return m.isKey && outer.isKey && filepath.Dir(m.path) == filepath.Dir(outer.path)
 }
 
 // An enclosingLock is a lock from whose Context method a context is derived.
@@ -197,7 +239,7 @@ type enclosingLock struct {
 type enclosingLockKey struct{}
 
 func withEnclosingLock(ctx context.Context, m *taskMember) context.Context {
-	if m == nil || m.isExplicit {
+	if m == nil {
 		return ctx
 	}
 	return context.WithValue(ctx, enclosingLockKey{}, &enclosingLock{member: m, outer: enclosingLockOf(ctx)})
@@ -208,11 +250,11 @@ func enclosingLockOf(ctx context.Context) *enclosingLock {
 	return e
 }
 
-// findTask returns the task of the innermost lock that matches and is still held, or nil.
-func (e *enclosingLock) findTask(matches func(*taskMember) bool) *task {
+// find returns the innermost lock that matches and is still held, or nil.
+func (e *enclosingLock) find(matches func(*taskMember) bool) *taskMember {
 	for ; e != nil; e = e.outer {
-		if !e.member.hasLeft && matches(e.member) {
-			return e.member.task
+		if !e.member.hasEnded() && matches(e.member) {
+			return e.member
 		}
 	}
 	return nil

@@ -4,8 +4,8 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/fs/client"
 )
@@ -15,7 +15,7 @@ func openTenants(t *testing.T) (tenants, orders *client.Locks, dir string) {
 	t.Helper()
 	top, err := os.MkdirTemp(lockView, "tenants")
 	must(t, err, nil)
-	tenants, err = client.OpenLocks(top, client.LocksOptions{KeepValues: true})
+	tenants, err = client.OpenLocks(top, client.LocksOptions{})
 	must(t, err, nil)
 	dir = filepath.Join(top, "acme")
 	orders, err = client.OpenLocks(dir, client.LocksOptions{})
@@ -23,62 +23,74 @@ func openTenants(t *testing.T) (tenants, orders *client.Locks, dir string) {
 	return tenants, orders, dir
 }
 
-func TestDirectoryAdmitsOnlyTheKeysOfItsTask(t *testing.T) {
-	tenants, orders, dir := openTenants(t)
-	var ended context.Context
+func TestDirectoryThatIsLockedAsAKeyAdmitsNobody(t *testing.T) {
+	tenants, orders, _ := openTenants(t)
 	check := func(ctx context.Context, _ *client.KeyLock) error {
-		must(t, tryKey(t.Context(), orders, "1"), nil)
-		must(t, onNewGoroutine(func() error { return tryKey(ctx, orders, "1") }), nil)
-		must(t, onNewGoroutine(func() error { return tryKey(t.Context(), orders, "1") }), client.ErrBusy)
-		if ended != nil {
-			must(t, onNewGoroutine(func() error { return tryKey(ended, orders, "1") }), client.ErrBusy)
-		}
-		ended = context.WithoutCancel(ctx)
+		must(t, tryKey(ctx, orders, "1"), client.ErrBusy)
+		must(t, onNewGoroutine(func() error { return tryKey(ctx, orders, "1") }), client.ErrBusy)
 		return nil
 	}
 	must(t, tenants.Do(t.Context(), "acme", client.LockOptions{}, check), nil)
+	must(t, tenants.DoDirectory(t.Context(), client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
+		return tenants.Do(ctx, "acme", client.LockOptions{}, check)
+	}), nil)
+}
 
+func TestDirectoryThatIsLockedByPathAdmitsKeysWithItsContext(t *testing.T) {
+	_, orders, dir := openTenants(t)
 	l := mustLock(t, dir, client.EX)
-	defer l.Unlock()
 	ctx, cancel := l.Context(t.Context())
 	defer cancel()
-	must(t, check(ctx, nil), nil)
+	must(t, tryKey(t.Context(), orders, "1"), client.ErrBusy)
+	must(t, onNewGoroutine(func() error { return tryKey(ctx, orders, "1") }), nil)
 	must(t, tryElsewhere(ctx, filepath.Join(dir, "by-path"), client.EX), client.ErrBusy)
+	l.Unlock()
+
+	ended := context.WithoutCancel(ctx)
+	ctx, share := mustEnter(t.Context(), t, dir, client.EX)
+	defer share.Unlock()
+	must(t, tryKey(ended, orders, "1"), client.ErrBusy)
+	must(t, onNewGoroutine(func() error { return tryKey(ctx, orders, "1") }), nil)
 }
 
-func TestKeyAdmitsOnlyItsTaskToTheDirectory(t *testing.T) {
+func TestKeyAdmitsNobodyToItsDirectory(t *testing.T) {
 	_, orders, dir := openTenants(t)
 	must(t, orders.Do(t.Context(), "1", client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
-		must(t, tryElsewhere(t.Context(), dir, client.EX), client.ErrBusy)
-		must(t, tryElsewhere(ctx, dir, client.EX), nil)
+		must(t, tryElsewhere(ctx, dir, client.EX), client.ErrBusy)
+		must(t, orders.DoDirectory(ctx, tryLock, doNothing), client.ErrBusy)
 		return tryAndUnlock(dir, client.EX)
-	}), nil)
+	}), client.ErrBusy)
 }
 
-func TestWorkerKeepsItsTaskWithoutTheContext(t *testing.T) {
+func TestOuterContextDoesNotPassAnInnerDirectory(t *testing.T) {
 	tenants, orders, _ := openTenants(t)
-	migrate := func(context.Context, *client.KeyLock) error { return tryKey(t.Context(), orders, "1") }
-	must(t, tenants.Do(t.Context(), "other", client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
-		return onNewGoroutine(func() error { return tenants.Do(ctx, "acme", client.LockOptions{}, migrate) })
-	}), nil)
+	for _, mode := range []client.Mode{client.CR, client.EX} {
+		must(t, tenants.DoDirectory(t.Context(), client.LockOptions{Mode: mode}, func(outer context.Context, _ *client.KeyLock) error {
+			var otherJob <-chan error
+			must(t, orders.DoDirectory(outer, client.LockOptions{}, func(inner context.Context, _ *client.KeyLock) error {
+				otherJob = inBackground(func() error { return orders.Do(outer, "1", client.LockOptions{}, doNothing) })
+				must(t, onNewGoroutine(func() error { return tryKey(outer, orders, "2") }), client.ErrBusy)
+				must(t, <-inBackground(func() error {
+					return orders.Do(outer, "2", client.LockOptions{Timeout: 20 * time.Millisecond}, doNothing)
+				}), client.ErrTimeout)
+				return tryKey(inner, orders, "1")
+			}), nil)
+			return <-otherJob
+		}), nil)
+	}
 }
 
-func TestSuccessiveGoroutinesOpenTheSameAlias(t *testing.T) {
-	_, orders, dir := openTenants(t)
-	aliases := make(map[string]bool)
-	noteAlias := func(context.Context, *client.KeyLock) error {
-		links, err := filepath.Glob("/proc/self/fd/*")
-		for _, link := range links {
-			if target, _ := os.Readlink(link); strings.HasPrefix(target, dir+"/1@") {
-				aliases[strings.TrimSuffix(target, " (deleted)")] = true
-			}
-		}
-		return err
+func TestSuccessiveGoroutinesReuseATaskNumber(t *testing.T) {
+	_, orders, _ := openTenants(t)
+	numbers := make(map[uint32]bool)
+	noteNumber := func(_ context.Context, l *client.KeyLock) error {
+		numbers[client.TaskNumber(l)] = true
+		return nil
 	}
 	for range 5 {
-		must(t, onNewGoroutine(func() error { return orders.Do(t.Context(), "1", client.LockOptions{}, noteAlias) }), nil)
+		must(t, onNewGoroutine(func() error { return orders.Do(t.Context(), "1", client.LockOptions{}, noteNumber) }), nil)
 	}
-	if len(aliases) != 1 {
-		t.Errorf("aliases = %v, want one", aliases)
+	if len(numbers) != 1 {
+		t.Errorf("task numbers = %v, want one", numbers)
 	}
 }

@@ -36,6 +36,9 @@ type Tx struct {
 // After ErrLost, the values may or may not have been stored. See ioc.Update for the limits and
 // other errors; files that were only read count towards those limits too.
 //
+// Update refuses a directory with user.lockfs.ephemeral=1, where each value would vanish with its
+// next lock.
+//
 // In another user's sticky directory, EX is granted only for a limited time, so the lock is lost
 // after ioc.UpdateTTL.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
@@ -67,7 +70,8 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 		err = tx.commit(l.lock.fd)
 	}
 	if file, ok := errors.AsType[*ioc.FileError](err); ok {
-		return pathError("update", dir+"/"+file.Name, file.Err, updateErrors)
+		path := dir + "/" + file.Name
+		return pathError("update", path, explainKeyName(file.Err, path), updateErrors)
 	}
 	return pathError("update", dir, err, updateErrors)
 }

@@ -39,27 +39,6 @@ func (l *HeldLock) SetValue(value []byte) error {
 // committed value, but that holder may have left its work half done.
 func (l *HeldLock) Valid() bool { return l.lastGrant().valid }
 
-// readValidity implements heldKey. A key's grant does not tell, which saves each lock a call.
-func (l *HeldLock) readValidity() bool {
-	info, err := callUnlessFrozen(l.lostCtx, l.lease.SessionTTL, func() (ioc.Info, error) {
-		done, err := l.use()
-		if err != nil {
-			return ioc.Info{}, err
-		}
-		defer done()
-		return retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(l.fd) })
-	}, ignore)
-	isHeld := info.State == ioc.Held || info.State == ioc.Converting
-	return err == nil && isHeld && info.Valid
-}
-
-// markUnfinished implements heldKey.
-func (l *HeldLock) markUnfinished() {
-	if l.unlockedCtx.Err() == nil {
-		l.isUnfinished.Store(true)
-	}
-}
-
 // invalidate marks the value invalid, if the lock's mode allows writing it.
 func (l *HeldLock) invalidate() error {
 	if !l.Mode().writes() {

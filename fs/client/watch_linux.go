@@ -160,10 +160,9 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 		if err := ctx.Err(); err != nil {
 			return "", err
 		}
-		if line, rest, found := bytes.Cut(s.buffered, []byte{'\n'}); found {
-			s.buffered = rest
-			if s.filter == nil || s.filter.matches(string(line)) {
-				return string(line), nil
+		if line, isComplete := s.takeLine(); isComplete {
+			if s.filter == nil || s.filter.matches(line) {
+				return line, nil
 			}
 			continue
 		}
@@ -177,6 +176,16 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
+}
+
+// takeLine returns the next line that has been read in full, without its newline.
+func (s *eventStream) takeLine() (_ string, isComplete bool) {
+	line, rest, isComplete := bytes.Cut(s.buffered, []byte{'\n'})
+	if !isComplete {
+		return "", false
+	}
+	s.buffered = rest
+	return string(line), true
 }
 
 // read appends the available bytes to s.buffered. If no bytes are available, it returns EAGAIN, and

@@ -120,7 +120,6 @@ func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 }
 
 // IsDraining reports whether the daemon that serves the descriptor is shutting down; see [Lease].
-// Daemons before version 0.8 return EINVAL.
 func IsDraining(fd int) (bool, error) {
 	l, err := callLease(fd, Lease{AsksDrain: true})
 	return l.Draining, err

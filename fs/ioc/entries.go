@@ -3,7 +3,7 @@ package ioc
 // Entries is the argument of CmdEntries, an ioctl that reads many lock descriptions in one call.
 // Reading them as individual files costs more than ten FUSE requests each. The descriptor must be
 // an open directory below .lockfs/held or .lockfs/waiting. The ioctl fails with ENOTTY on any other
-// descriptor, and on daemons before version 0.4.
+// descriptor.
 //
 // Successive calls iterate over the directory's entries as they were when it was opened. If an
 // entry is a lock description, the result includes it. If an entry is a subdirectory that

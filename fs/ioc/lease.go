@@ -2,22 +2,25 @@ package ioc
 
 import "time"
 
-// NoGrace is the value of Lease.Grace that withdraws an announced grace period.
+// NoGrace is the value of Lease.Grace that withdraws an announced grace period. It also says that the
+// caller has stopped watching the lock, so that the default fence applies again.
 const NoGrace time.Duration = -1
 
 // NoticeGrace is the value of Lease.Grace for a holder that makes no promise to stop. After a
 // revocation or a shutdown, the next holder waits up to a second, so that this one can learn of its
-// loss first. Daemons before version 0.9 treat it like any other grace period.
+// loss first.
 const NoticeGrace = time.Microsecond
 
 // LeaderGrace is the value of Lease.Grace for a leader with a TTL. It is like NoticeGrace, but the
 // next holder waits up to 3 seconds for the descriptor to be closed. Unlike with a promise to stop,
-// nobody waits after the TTL has expired. Daemons before version 0.12 return EINVAL.
+// nobody waits after the TTL has expired.
 const LeaderGrace time.Duration = -2
 
+// IgnoresLoss is like NoGrace, but exempts the descriptor from the default fence for good.
+const IgnoresLoss time.Duration = -3
+
 // Lease is the argument of CmdLease, which reports how much longer this host may use its locks. The
-// daemon replies immediately, even if it is partitioned from its cluster. Daemons before version
-// 0.4 return ENOTTY.
+// daemon replies immediately, even if it is partitioned from its cluster.
 //
 // To get a deadline, read CLOCK_BOOTTIME before the call and add Left. Repeat the call periodically
 // to get a later deadline. Work that finishes by the deadline has finished before another host gets
@@ -40,8 +43,8 @@ type Lease struct {
 	Session    uint64        // out: the host's current session, or 0 if it has none
 	State      State         // out: Held, LostLock, or Unlocked for all other states
 
-	// AsksDrain asks the daemon to fill in Draining. It is optional because programs written for
-	// older versions reject a reply with unknown flags. Daemons before version 0.8 return EINVAL.
+	// AsksDrain asks the daemon to fill in Draining. It is optional because a program may reject a
+	// reply with flags that it does not know.
 	AsksDrain bool
 	// Draining is set in the reply if the daemon is shutting down and waits for its locks to be
 	// released. A holder that would otherwise keep its lock indefinitely should release it.
@@ -64,7 +67,7 @@ func DecodeLease(b []byte) (Lease, error) {
 		SessionTTL: time.Duration(order.Uint64(b[16:])), Session: order.Uint64(b[24:]), State: State(order.Uint32(b[32:])),
 	}
 	flags := order.Uint32(b[36:])
-	if l.Grace < LeaderGrace || flags&^(leaseAskDrain|leaseDraining) != 0 {
+	if l.Grace < IgnoresLoss || flags&^(leaseAskDrain|leaseDraining) != 0 {
 		return Lease{}, malformed("lease with a grace of %d ns and flags %#x", l.Grace, flags)
 	}
 	l.AsksDrain = flags&leaseAskDrain != 0

@@ -29,8 +29,6 @@ enum lockfs_flag {
 	   host still holds a persistent lock. */
 	LOCKFS_THIS_HOST = 1 << 12,
 
-	/* The following flags fail with EINVAL before version 0.4. */
-
 	/* Closing or losing the lock in PW or EX invalidates the value, unless the lock is persistent.
 	   Applies until the next conversion. */
 	LOCKFS_IVCLOSE = 1 << 13,
@@ -54,8 +52,7 @@ struct lockfs_request {
 	__u64 generation; /* out */
 	__u32 valid;      /* out */
 	union {
-		/* In: identifies the requester within its process, or 0. See request.go. Must be 0 before
-		   version 0.4 (EINVAL). */
+		/* In: identifies the requester within its process, or 0. See request.go. */
 		__u32 task;
 		__u32 pad;
 	};
@@ -70,7 +67,7 @@ struct lockfs_request {
    conversion is waiting.
 
    LOCKFS_IOC_RELEASE releases the lock as the last close would, even if copies of the descriptor
-   are still open. ENOTTY before version 0.4.
+   are still open.
 
    LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES without PW or EX. */
 struct lockfs_token {
@@ -174,19 +171,18 @@ struct lockfs_alone {
 
 /* Reports how much longer this host may use its locks. To get a deadline, read CLOCK_BOOTTIME
    before the call and add left_ns; repeat periodically. Work that finishes by the deadline has
-   finished before another host gets the lock. See lease.go for details. ENOTTY before version
-   0.4. */
+   finished before another host gets the lock. See lease.go for details. */
 struct lockfs_lease {
 	/* In: if positive, announces that the holder will stop its work and close the descriptor within
-	   this time after a loss. -1 withdraws the announcement. -2 acts like the alias option "leader"
-	   (EINVAL before version 0.12). */
+	   this time after a loss. -1 withdraws the announcement. -2 acts like the alias option
+	   "leader". -3 exempts the descriptor from the default fence. */
 	__s64 grace_ns;
 	__u64 left_ns;        /* out */
 	__u64 session_ttl_ns; /* out */
 	__u64 session;        /* out */
 	__u32 state;          /* out: LOCKFS_HELD, LOCKFS_LOST_LOCK or LOCKFS_UNLOCKED */
 	union {
-		__u32 flags; /* in and out; must be 0 before version 0.8 (EINVAL) */
+		__u32 flags; /* in and out */
 		__u32 pad;
 	};
 };
@@ -197,7 +193,7 @@ enum lockfs_lease_flags {
 };
 
 /* Reads many files in an open directory below .lockfs/held or .lockfs/waiting in one call. It may
-   skip entries. See entries.go for details. ENOTTY before version 0.4. */
+   skip entries. See entries.go for details. */
 struct lockfs_entries {
 	__u32 next;       /* in: 0, then the value last returned; out: 0 after the last entry */
 	__u32 length;     /* out: of the text */
@@ -205,13 +201,13 @@ struct lockfs_entries {
 };
 
 /* Manages holds, and keyed locks, which survive an outage. "Terms" means their hold options; see
-   terms.go for details. ENOTTY before version 0.6, EOPNOTSUPP below format level 5, and ENOKEY if
-   the calling user has no such lock. */
+   terms.go for details. EOPNOTSUPP below format level 5, and ENOKEY if the calling user has no
+   such lock. */
 enum lockfs_terms_op {
-	LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD, LOCKFS_REMOVE_HOLD_DIRECTORY
+	LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD /* 5 is reserved */
 };
 enum lockfs_key_status { LOCKFS_KEY_ORPHANED = 1, LOCKFS_KEY_REVOKED = 2 };
-#define LOCKFS_HAS_OWNER 0x80000000u /* in flags: the note names an owner; EINVAL before version 0.7 */
+#define LOCKFS_HAS_OWNER 0x80000000u /* in flags: the note names an owner */
 
 struct lockfs_terms {
 	__u32 op;

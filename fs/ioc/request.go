@@ -63,7 +63,7 @@ type Request struct {
 	// Task identifies the part of a process, such as a goroutine, that is requesting a new lock.
 	// The caller sets it, and 0 stands for the whole process. Normally, a process can lock both a
 	// directory and a file below that directory without blocking itself. Locks of different tasks
-	// get no such exemption. Daemons before version 0.4 reject a nonzero Task with EINVAL.
+	// get no such exemption.
 	Task uint32
 
 	Token      uint64 // out: the fencing token of the grant

@@ -26,15 +26,10 @@ const (
 	// ReclaimLocalHold attaches a hold to a descriptor that has no lock. Unlike Reclaim, it accepts
 	// only a hold that was created on this host.
 	ReclaimLocalHold
-	// RemoveHoldDirectory removes the descriptor's directory if `lockfs hold` has created it, it has
-	// not changed since, and nobody holds or awaits its lock. Otherwise it does nothing. It needs
-	// write permission on the directory. Daemons before version 0.12 return EINVAL.
-	RemoveHoldDirectory
+	// Do not use the next number: the `lockfs hold` of version 0.12 sends it, and accepts EINVAL.
 )
 
-// HasOwner must be set in Terms.Flags if the Note names an owner. Daemons before version 0.7 know
-// nothing about owners. The flag makes them reject the request with EINVAL, rather than silently
-// ignore the owner.
+// HasOwner must be set in Terms.Flags if the Note names an owner.
 const HasOwner Flags = 1 << 31
 
 // KeyStatus is a set of flags that describe the state of a keyed lock.
@@ -47,7 +42,7 @@ const (
 
 // Terms is the argument of CmdTerms, which implements `lockfs hold` and `lockfs run --max-outage`.
 // "Terms" is an older word for hold options: a duration (Time), a note and a key. The command needs
-// format level 5 (EOPNOTSUPP otherwise), and daemons before version 0.6 return ENOTTY.
+// format level 5 (EOPNOTSUPP otherwise).
 //
 // A persistent lock with these options expires once it has been an orphan for Time. Without a key,
 // it is a hold. With a key, it can be adopted only by presenting that key. Revoking a keyed lock
@@ -86,7 +81,7 @@ func DecodeTerms(b []byte) (Terms, error) {
 	}
 	isKeyWithoutTime := t.Op == SetTerms && t.Key != 0 && t.Time == 0
 	switch {
-	case t.Op < SetTerms || t.Op > RemoveHoldDirectory || t.Flags&^(NoBAST|NoDlckBlk|HasOwner) != 0:
+	case t.Op < SetTerms || t.Op > ReclaimLocalHold || t.Flags&^(NoBAST|NoDlckBlk|HasOwner) != 0:
 		return Terms{}, malformed("terms with operation %d and flags %#x", t.Op, uint32(t.Flags))
 	case t.Time < 0 || t.Time > MaxTime || isKeyWithoutTime:
 		return Terms{}, malformed("terms with a time of %d ns", t.Time)

@@ -24,12 +24,14 @@ const UpdateTTL = 10 * time.Second
 //	EACCES       the lock is not EX, or the caller lacks permission to write or create a file
 //	ENOTDIR      the descriptor does not refer to a directory
 //	EISDIR       a name refers to a directory
-//	EINVAL       a name appears twice, or is invalid for a file (an alias, for example)
+//	EINVAL       a name appears twice, is invalid for a file (an alias, for example), or is in a
+//	             directory of keys although no key maps to it
 //	EPERM        a name is reserved, such as .lock, or the mount has the dlmfs view
 //	EMLINK       two names refer to the same file
 //	EFBIG        a value is too large
 //	E2BIG        the whole Update is too large
-//	EBUSY        a file is in its lock delay
+//	EBUSY        a file is a member, or in its lock delay
+//	EMEDIUMTYPE  the directory has user.lockfs.ephemeral=1, so the values would vanish
 //	EOPNOTSUPP   the cluster's format level is below 3
 //	EIO          the lock is lost, or the commit timed out
 //

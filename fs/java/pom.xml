@@ -4,7 +4,7 @@
 
   <groupId>io.github.lockfs</groupId>
   <artifactId>lockfs</artifactId>
-  <version>0.12.0</version>
+  <version>0.13.0</version>
 
   <name>lockfs</name>
   <description>A cluster-wide lock per key, on a lockfs mount</description>
@@ -135,7 +135,7 @@
           <plugin>
             <groupId>org.sonatype.central</groupId>
             <artifactId>central-publishing-maven-plugin</artifactId>
-            <version>0.8.0</version>
+            <version>0.11.0</version>
             <extensions>true</extensions>
             <configuration>
               <publishingServerId>central</publishingServerId>

@@ -26,18 +26,17 @@ const (
 // TTL allows it.
 const DefaultGrace = 2 * time.Second
 
-// assumedTTL is the session TTL that is assumed for a daemon that is too old to report its lease.
-// It determines the polling interval. Such a daemon is still polled, because a reload may replace
-// it with a newer version.
+// assumedTTL is the session TTL that is assumed if a descriptor reports no lease. It determines the
+// polling interval.
 const assumedTTL = 10 * time.Second
 
 // A Reading is the result of one lease query. Its points in time are on the boottime clock.
 type Reading struct {
 	PolledAt   time.Duration
-	Deadline   time.Duration // boottime.Never if the daemon is too old to report it
+	Deadline   time.Duration // boottime.Never if the descriptor reports no lease
 	SessionTTL time.Duration
 	Session    uint64
-	State      ioc.State // of the descriptor's lock; ioc.Held if the daemon is too old
+	State      ioc.State // of the descriptor's lock; ioc.Held if it reports no lease
 }
 
 // Read queries the lease of the daemon that serves fd, and blocks while that daemon hangs. For the

@@ -41,8 +41,8 @@ static bool take_out_of_order(struct lock *l, struct lockfs_request *r)
 	struct lockfs_request null = {.mode = LOCKFS_NL, .flags = LOCKFS_NOBAST}, wanted = *r;
 	if (l->mode || r->mode == LOCKFS_NL || (l->request.flags & (LKF_NOORDER | LKF_ORPHAN | LKF_QUECVT)) != LKF_NOORDER)
 		return false;
-	if (call_lock(l->fd, LOCKFS_IOC_RELEASE, &none) || call_lock(l->fd, LOCKFS_IOC_REQUEST, &null))
-		return false; /* before version 0.4, the NL lock could not be released */
+	if (call_lock(l->fd, LOCKFS_IOC_REQUEST, &null))
+		return false;
 	wanted.flags = (wanted.flags & ~LOCKFS_ASYNC) | LOCKFS_NOQUEUE;
 	wanted.wait_ns = 0;
 	if (call_lock(l->fd, LOCKFS_IOC_CONVERT, &wanted)) {
@@ -53,22 +53,17 @@ static bool take_out_of_order(struct lock *l, struct lockfs_request *r)
 	return true;
 }
 
-/* call_request makes the ioctl for a request or conversion. Daemons before version 0.4 reject the
-   flags that are added here, so after EINVAL it retries without them. */
+/* call_request makes the ioctl for a request or conversion. */
 static int call_request(struct lock *l, struct lockfs_request *r)
 {
 	unsigned long command = l->mode ? LOCKFS_IOC_CONVERT : LOCKFS_IOC_REQUEST;
-	uint32_t flags = request_flags(l), added = LOCKFS_IVCLOSE;
+	uint32_t flags = request_flags(l) | LOCKFS_IVCLOSE;
 	if (!l->request.answer->done)
-		added |= LOCKFS_NODLCKTIME; /* the program keeps running and may release other locks */
-	*r = (struct lockfs_request){.mode = l->request.mode, .flags = flags | added, .wait_ns = l->request.wait_ns};
+		flags |= LOCKFS_NODLCKTIME; /* the program keeps running and may release other locks */
+	*r = (struct lockfs_request){.mode = l->request.mode, .flags = flags, .wait_ns = l->request.wait_ns};
 	if (take_out_of_order(l, r))
 		return 0;
 	int error = call_lock(l->fd, command, r);
-	if (error == EINVAL) {
-		r->flags = flags;
-		error = call_lock(l->fd, command, r);
-	}
 	return error == EAGAIN && l->request.expired ? ETIMEDOUT : error;
 }
 

@@ -74,6 +74,10 @@ func isDirectoryLock(file string) bool {
 // outside a lockfs mount. flags are additional open(2) flags. The error is an *fs.PathError whose
 // Op is "create" or "open".
 func Open(path string, flags int) (int, error) {
+	return openOrCreate(path, flags, func() (int, error) { return create(path, flags) })
+}
+
+func openOrCreate(path string, flags int, createFile func() (int, error)) (int, error) {
 	fd, err := OpenExisting(path, flags)
 	if !errors.Is(err, unix.ENOENT) {
 		return fd, err
@@ -82,7 +86,7 @@ func Open(path string, flags int) (int, error) {
 	if err := CheckCreation(path); err != nil {
 		return -1, err
 	}
-	fd, err = create(path, flags)
+	fd, err = createFile()
 	// We are not allowed to create the file, but another process may have just created it.
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 		if fd, existing := OpenExisting(path, flags); existing == nil {
@@ -117,12 +121,14 @@ func create(path string, flags int) (int, error) {
 	fd, err := open(path, flags)
 	unix.Close(alias)
 	// A daemon in another PID namespace pins nothing, so the close has deleted the file.
-	if err == nil && errors.Is(unix.Stat(path, new(unix.Stat_t)), unix.ENOENT) {
+	if err == nil && isMissing(path) {
 		unix.Close(fd)
 		return open(path, flags)
 	}
 	return fd, err
 }
+
+func isMissing(path string) bool { return errors.Is(unix.Stat(path, new(unix.Stat_t)), unix.ENOENT) }
 
 // sharesNewFiles reports whether a new lock file should get its directory's permissions. That
 // applies only to keys. Elsewhere, other users must not gain control of the caller's lock.
@@ -135,17 +141,6 @@ func sharesNewFiles(dir string) bool {
 	// The owner's own files in a directory that nobody else can write need no sharing.
 	hasOtherWriters := isRootVisiting || st.Mode&0o022 != 0
 	return hasOtherWriters && IsKeyDirectory(dir)
-}
-
-// IsKeyDirectory reports whether a directory is set up as the packages for applications do it. They
-// set its ephemeral attribute, to 0 if they keep values, or mark it as mixed with other files.
-func IsKeyDirectory(dir string) bool {
-	for _, name := range []string{"user.lockfs.ephemeral", "user.lockfs-mixed-keys"} {
-		if _, err := unix.Getxattr(dir, name, nil); err == nil {
-			return true
-		}
-	}
-	return false
 }
 
 // CheckCreation returns an error if path must not be created, because it is outside a lockfs mount
@@ -187,9 +182,9 @@ func open(path string, flags int) (int, error) {
 // maxSymlinks is the number of symbolic links that the kernel follows in one path.
 const maxSymlinks = 40
 
-// parentOf returns the directory in which open(2) would create path, following any dangling
-// symbolic links. It does not clean the path, because ".." may follow a link.
-func parentOf(path string) string {
+// FinalTarget follows path for as long as it is a symbolic link, even a dangling one. It does not
+// clean the result, because ".." may follow a link.
+func FinalTarget(path string) string {
 	for range maxSymlinks {
 		target, err := os.Readlink(path)
 		if err != nil {
@@ -200,6 +195,11 @@ func parentOf(path string) string {
 		}
 		path = target
 	}
-	dir, _ := filepath.Split(strings.TrimRight(path, "/"))
+	return path
+}
+
+// parentOf returns the directory in which open(2) would create path.
+func parentOf(path string) string {
+	dir, _ := filepath.Split(strings.TrimRight(FinalTarget(path), "/"))
 	return dir + "."
 }

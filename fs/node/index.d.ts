@@ -11,33 +11,34 @@ export type Mode = "nl" | "cr" | "cw" | "pr" | "pw" | "ex";
 export type ModeName = Mode | Uppercase<Mode>;
 
 export interface LocksOptions {
-	/** Keep each key's file and value. By default, they are deleted with the key's last lock. */
+	/**
+	 * Keep each key's file even if it has no value, and a leader's value beyond its term. A new key is
+	 * then valid. Other values are kept in any case.
+	 */
 	keepValues?: boolean | undefined;
-	/** Leave the check of the mount to the first lock, so that a server can start without it. */
+	/** Leave the check of the mount to the first call, so that a server can start without it. */
 	lazy?: boolean | undefined;
 }
-
-/**
- * A method that is always there. It is declared as optional, so that typed mocks from before it was
- * added still compile, and `any` is the only type that lets you call it all the same.
- */
-type AddedMethod = any;
 
 export interface LeadOptions {
 	/** The lock is lost this many milliseconds after its grant or renewal. By default, it never is. */
 	ttl?: number | undefined;
-	/** Cancels the wait, and later aborts the lock's own signal. It does not release the lock. */
+	/** Ends the campaign. It also aborts a leader's own signal, but does not release the lock. */
 	signal?: AbortSignal | undefined;
 	/** Fail with a DeadlockError if such requests wait for each other in a cycle. */
 	detectDeadlocks?: boolean | undefined;
 	/**
-	 * Mark the value invalid unless the work returns or you call `release`. An error or an exit then
-	 * tells the next holder that the work may be half done. Use it with `keepValues`.
+	 * By default, the value is marked invalid unless the work returns, you call `release`, or a block
+	 * with `await using` ends. Pass false to mark it only if its holder is killed or revoked. If you
+	 * pass true, `await using` marks it too, unless you have called `release`. A slot's value is marked
+	 * only if you pass true.
 	 */
 	invalidateOnError?: boolean | undefined;
 }
 
 export interface SlotOptions extends LeadOptions {
+	/** Cancels the wait. It has no effect once the lock is granted. */
+	signal?: AbortSignal | undefined;
 	/** How long to wait, in milliseconds. 0 is a try-lock. By default, there is no limit. */
 	timeout?: number | undefined;
 }
@@ -50,11 +51,8 @@ export interface LockOptions extends SlotOptions {
 }
 
 export interface DirectoryOptions extends LockOptions {
-	/**
-	 * If false, only the DirectoryLock itself can take the directory's keys. If true or left out, so
-	 * can everything that its work starts, which includes other callers' jobs in a shared queue.
-	 */
-	inherit: boolean;
+	/** It has no effect: only the DirectoryLock itself can take the directory's keys. */
+	inherit?: false | undefined;
 }
 
 export type SlotsOptions = Pick<LocksOptions, "lazy">;
@@ -69,6 +67,39 @@ export interface ConvertOptions {
 export interface WatchOptions {
 	/** Ends the iteration, without an error. */
 	signal?: AbortSignal | undefined;
+}
+
+export interface RegisterOptions {
+	/**
+	 * How many milliseconds the member stays listed if the event loop is blocked, the process is
+	 * stopped or the check hangs. The default is 10000.
+	 */
+	ttl?: number | undefined;
+	/**
+	 * The member is listed only while this returns, or resolves to, a truthy value. It is called four
+	 * times per TTL, and at least once a second while it fails. If it has no result one TTL after the
+	 * last, it counts as failed, its signal aborts, and it is called again.
+	 */
+	check?: ((context: { signal: AbortSignal }) => unknown) | undefined;
+	/** Closes the registration. */
+	signal?: AbortSignal | undefined;
+}
+
+/** Keeps a member listed. It does not keep the process alive. */
+export interface Registration {
+	/**
+	 * It is null if the last attempt to register or renew has succeeded, and otherwise the reason: a
+	 * BusyError if the name is taken, a DisconnectedError or NotMountedError in an outage, or another
+	 * error, as before the first attempt, while the check fails, and after `close`.
+	 */
+	readonly error: Error | null;
+	/**
+	 * Takes the member off the list, and waits up to 2 s for the cluster. It never rejects. Followers
+	 * need a moment more, so keep serving for a few seconds.
+	 */
+	close(): Promise<void>;
+	/** For `await using`. */
+	[Symbol.asyncDispose](): Promise<void>;
 }
 
 export interface Holder {
@@ -111,33 +142,30 @@ export interface Lock {
 	/** The key's value, which nobody else can change while it is held in PR, PW or EX. */
 	readonly value: Buffer;
 	/**
-	 * False if an earlier holder was killed, was revoked or lost its host, and nobody has set
-	 * the value since. It is undefined if the daemon is older than 0.9.
+	 * False if an earlier holder did not finish, and nobody has set the value since. Without
+	 * `keepValues`, a key that has no value starts as invalid, because nothing is known of its last
+	 * holder.
 	 */
-	readonly valid: boolean | undefined;
-	/** Commits a new value, which needs PW or EX. After a failure, lock the key again. */
+	readonly valid: boolean;
+	/**
+	 * Commits a new value, which needs PW or EX. It outlasts the lock, unless that is a leader's and
+	 * `keepValues` is not set. After a failure, lock the key again.
+	 */
 	setValue(value: string | Uint8Array): Promise<void>;
 	/**
-	 * `renew(ttl?: number): Promise<void>`
-	 *
 	 * Restarts the TTL of a lock that was taken with one, or rejects with a LostError if it is too
 	 * late. The lock then lasts for `ttl` milliseconds from now, by default those of its request.
 	 * Call it from the loop that does the work, because a timer would outlive a hang.
 	 */
-	renew?: AddedMethod;
+	renew(ttl?: number): Promise<void>;
 	/**
 	 * Changes the mode without releasing the lock, and refreshes `value`, `valid` and `token`. If it
 	 * fails, the lock keeps its mode. Of two readers that both upgrade, one gets a DeadlockError.
 	 */
 	convert(mode: ModeName, options?: ConvertOptions): Promise<void>;
-	/**
-	 * Calls `work` as part of this lock's task, as `using` does, and keeps the lock. If this is the
-	 * lock of a directory, such work can take the keys below it, unless `inherit` was false.
-	 */
-	run<T>(work: () => T): T;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
 	release(): Promise<void>;
-	/** For `await using`. Unlike release, it counts as an error for `invalidateOnError`. */
+	/** For `await using`. It cannot tell whether the block has thrown; see `invalidateOnError`. */
 	[Symbol.asyncDispose](): Promise<void>;
 }
 
@@ -167,18 +195,19 @@ export interface LockSet {
 	/** Returns the lock of one of the keys, with its own token and value. */
 	get(key: Key): Lock;
 	/** Renews each of the locks; see Lock.renew. */
-	renew?: AddedMethod;
-	/** Calls `work` as part of these locks' task; see Lock.run. */
-	run<T>(work: () => T): T;
+	renew(ttl?: number): Promise<void>;
 	/** Releases all locks, and rejects with a LostError if any was lost. */
 	release(): Promise<void>;
-	/** For `await using`. Unlike release, it counts as an error for `invalidateOnError`. */
+	/** For `await using`. It cannot tell whether the block has thrown; see `invalidateOnError`. */
 	[Symbol.asyncDispose](): Promise<void>;
 }
 
 /** A directory with one lock per key. Locks are not reentrant. */
 export class Locks {
-	/** Creates the directory if it is missing. Unless `lazy` is set, it blocks, so call it early. */
+	/**
+	 * Creates the directory if it is missing, which blocks. With `lazy`, the first lock does that.
+	 * Calls that only look create nothing, and treat a missing directory as empty.
+	 */
 	constructor(directory: string, options?: LocksOptions);
 
 	/** Holds the key's lock while `work` runs. Rejects with a LostError if the lock was lost. */
@@ -203,28 +232,38 @@ export class Locks {
 	acquireAll(keys: Keys, options?: LockOptions): Promise<LockSet>;
 
 	/** Holds a lock on the whole directory while `work` runs; see acquireDirectory. */
+	usingDirectory<T>(work: (lock: DirectoryLock) => T | Promise<T>): Promise<T>;
 	usingDirectory<T>(
 		options: DirectoryOptions,
 		work: (lock: DirectoryLock) => T | Promise<T>,
 	): Promise<T>;
-	usingDirectory<T>(work: (lock: Lock) => T | Promise<T>): Promise<T>;
-	usingDirectory<T>(options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 
-	/** Takes a lock on the whole directory. Pass `inherit: false`, and take keys through the lock. */
-	// The type parameter lets a mock that returns a plain Lock match this overload too.
-	acquireDirectory<L extends DirectoryLock = DirectoryLock>(options: DirectoryOptions): Promise<L>;
-	acquireDirectory(options?: LockOptions): Promise<Lock>;
+	/**
+	 * Takes a lock on the whole directory. Take its keys through that lock, because all other requests
+	 * wait. One that comes from the callback of `usingDirectory` gets a DeadlockError within 10 s.
+	 */
+	acquireDirectory(options?: DirectoryOptions): Promise<DirectoryLock>;
 
 	/**
 	 * Calls `work` once this process is the leader, and returns its result. `work` must stop when
 	 * the lock's signal aborts, on a loss or when the daemon shuts down. The process then campaigns
-	 * again, also through a partition or a daemon restart, and calls `work` when it is elected.
+	 * again, also through a partition, a daemon restart or a lack of descriptors, and calls `work`
+	 * when it is elected. Without `keepValues`, a value that the leader sets ends with its term.
 	 * With a `ttl`, a leader that stops calling `renew` is replaced, and nobody waits for it then.
 	 * After `options.signal` has aborted, `renew` works until 2 s after its next call, and then rejects
 	 * with a LostError. If `work` passes that on, `lead` rejects with the signal's reason.
 	 */
 	lead<T>(key: Key, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	lead<T>(key: Key, options: LeadOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
+
+	/**
+	 * Lists a key as a member of the directory, with a value such as its address, until the
+	 * registration is closed or the process exits. It returns immediately, and throws only for an
+	 * invalid argument, such as an empty value. It registers as soon as the daemon is up, the check
+	 * passes and the name is free, and again after an outage. A member excludes locks on its own key,
+	 * but not on its directory.
+	 */
+	register(key: Key, value: string | Uint8Array, options?: RegisterOptions): Registration;
 
 	/** Reports whether anybody holds the key's lock. Use it for display: the answer can be stale. */
 	locked(key: Key): Promise<boolean>;
@@ -244,23 +283,14 @@ export class Locks {
 	/** Is like watch, but yields the key's leader, or null if there is none or it is unknown. */
 	observe(key: Key, options?: WatchOptions): AsyncGenerator<Leader | null, void, undefined>;
 
-	/**
-	 * `watchAll(options?: WatchOptions): AsyncGenerator<Map<string, Buffer> | null>`
-	 *
-	 * Is like watch, for the values of all keys that have one. Each Map shows a single moment.
-	 * It neither creates nor sets up the directory, but the constructor does so unless `lazy` is set.
-	 * So set that in a program that only follows.
-	 */
-	watchAll?: AddedMethod;
+	/** Is like watch, for the values of all keys that have one. Each Map shows a single moment. */
+	watchAll(options?: WatchOptions): AsyncGenerator<Map<string, Buffer> | null, void, undefined>;
 
 	/**
-	 * `observeAll(options?: WatchOptions): AsyncGenerator<Map<string, Leader> | null>`
-	 *
-	 * Is like watchAll, for the members: those who hold a key and have set its value. To register a
-	 * member, call `lead` with a key of its own. An outage ends every lock, so after one, a missing
-	 * member stays listed for one session TTL.
+	 * Is like watchAll, for the members; see `register`. The holder of a key also counts as one once
+	 * it has set the value. An outage ends its lock, so it then stays listed for one session TTL.
 	 */
-	observeAll?: AddedMethod;
+	observeAll(options?: WatchOptions): AsyncGenerator<Map<string, Leader> | null, void, undefined>;
 }
 
 /** A counting semaphore, shared with the other languages and with `lockfs run --slots`. */
@@ -275,12 +305,8 @@ export class Slots {
 	/** Takes a slot. It keeps the process alive until you release it. */
 	acquire(options?: SlotOptions): Promise<SlotLock>;
 
-	/**
-	 * `status(): Promise<Status>`
-	 *
-	 * Is like Locks.status, for all slots. The holders are in the order of their slots.
-	 */
-	status?: AddedMethod;
+	/** Is like Locks.status, for all slots. The holders are in the order of their slots. */
+	status(): Promise<Status>;
 }
 
 /**
@@ -289,7 +315,10 @@ export class Slots {
  */
 export class FakeLocks extends Locks {
 	constructor(options?: LocksOptions);
-	/** Makes the holders of a key lose their locks, as they would in a partition. */
+	/**
+	 * Makes the holders of a key lose their locks, as they would in a partition. A member is removed
+	 * until its next renewal.
+	 */
 	revoke(key: Key): void;
 	/** Does the same to the holders of the directory. */
 	revokeDirectory(): void;
@@ -307,7 +336,7 @@ export function keyName(key: Key): string;
 
 /** The base of this package's errors. Others, such as a missing permission, come from node:fs. */
 export class LockError extends Error {}
-/** A try-lock (timeout: 0) would have had to wait. */
+/** A try-lock (timeout: 0) would have had to wait, or a member's name is taken. */
 export class BusyError extends LockError {}
 /** The lock was not granted within the timeout. */
 export class LockTimeoutError extends LockError {}
@@ -319,5 +348,5 @@ export class NotMountedError extends LockError {}
 export class DisconnectedError extends LockError {}
 /** The request or conversion was refused to break a deadlock. You keep your other locks. */
 export class DeadlockError extends LockError {}
-/** The call needs a newer daemon. */
+/** This host's daemon, or its cluster's format level, is too old for this package. */
 export class UnsupportedError extends LockError {}

@@ -12,18 +12,24 @@
 //   wanted          tells a holder that it blocks a request
 //   semaphore       queues for a slot, and slot-search finds one
 //   watch           iterates over the states of a key, which follower reads
+//   listing         the map of a directory's values or members
+//   registration    checks and renews a member
 //   status          says who holds a key
-//   tasks           tells nested requests from independent ones
+//   self-deadlock   ends a wait for a directory that the caller's own callback holds
+//   tasks           tells sublocks and nested requests from independent ones
 //   fake            a stand-in for everything below, with the rules in fake-queues
 //   directory       requests a key's lock, and decides which errors are worth another attempt
 //   preparation     creates the directory, and finds its mount
 //   event-stream    hears of a key's changes
+//   list-stream     reads a directory's changes into its listing
+//   member          writes a member's requests
 //   admission       sends one key's requests in order, and limits how many wait in the daemon
-//   lock-file       the descriptor of one request, and then of its lock
-//   converter       asks the daemon to convert a lock
-//   aliases         spells a request for each version of the daemon
-//   feed            hears of grants, losses and the lease from the daemon
+//   burst           repeats the requests of a burst that has met a limit
+//   channel-lock    one request, and then its lock
+//   channel         attaches directories, and channel-writer sends the requests in batches
+//   feed            hears of answers, losses and the lease from the daemon
 //   mount           decides which calls may wait for each other
+//   loop            runs the calls that read a feed and write to a channel
 //   threads         makes the file calls, which are in thread-source
 "use strict";
 

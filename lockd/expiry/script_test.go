@@ -11,12 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 // TestScripts runs the golden scripts in testdata. Each directive first advances the clock to S
 // seconds, printing and applying the commands that become due. It then runs its input lines:
 //
-//	run at=S
+//	run at=S [level=N]    the first directive can name a format level other than the newest
 //	lead                  become the leader
 //	follow                stop being the leader
 //	hand-over             print the renewals to forward to the leader
@@ -29,14 +30,13 @@ import (
 //	stall                 start holding back the proposed commands, as a slow disk would
 //	resume                apply those commands, and stop holding them back
 //	fail                  drop those commands, and stop holding them back
-//	downgrade             report that a host runs a version before 0.12
-//	upgrade               report that no host does
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		r := &script{d: New(1), s: state.New()}
+		r := &script{d: New(1), s: state.New(), level: state.NewestLevel}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var at float64
 			d.ScanArgs(t, "at", &at)
+			d.MaybeScanArgs(t, "level", &r.level)
 			r.out.Reset()
 			r.until(t, int64(at*1e9))
 			for _, line := range strings.Split(d.Input, "\n") {
@@ -55,6 +55,7 @@ type script struct {
 	lost bool
 	out  strings.Builder
 
+	level     int
 	isStalled bool
 	inFlight  [][]*statepb.Command
 }
@@ -112,6 +113,9 @@ func (r *script) finishEntries(t *testing.T, areCommitted bool) {
 }
 
 func (r *script) apply(t *testing.T, cmds ...*statepb.Command) {
+	if r.s.View().Index() == 0 {
+		cmds = append(cmds, statetest.RaiseLevel(uint32(r.level)))
+	}
 	changes, err := r.s.Apply(r.s.View().Index()+1, state.EncodeEntry(cmds))
 	if err != nil {
 		t.Fatal(err)
@@ -120,8 +124,7 @@ func (r *script) apply(t *testing.T, cmds ...*statepb.Command) {
 }
 
 func (r *script) hold(t *testing.T, length time.Duration) {
-	r.apply(t, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}},
-		&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "holder"}}})
+	r.apply(t, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "holder"}}})
 	session, mode := r.s.View().Index(), uint32(queue.CR)
 	r.apply(t,
 		&statepb.Command{Session: session, Seq: 1, Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{
@@ -169,8 +172,6 @@ func (r *script) line(t *testing.T, line string) {
 		r.d.HandleChanges(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
 	case "lose", "find":
 		r.lost = verb == "lose"
-	case "downgrade", "upgrade":
-		r.d.SetLateRenewers(verb == "downgrade")
 	case "stall":
 		r.isStalled = true
 	case "resume", "fail":

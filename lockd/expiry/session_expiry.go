@@ -43,3 +43,18 @@ func (t *Tracker) expiredSessions(now int64) (ids []uint64) {
 	slices.Sort(ids)
 	return ids
 }
+
+// overduePerTTL turns a session's TTL into the age at which its next renewal is overdue. That age is
+// a little more than the time between two renewals.
+const overduePerTTL = 4
+
+// IsRenewalOverdue reports whether the host of some session has missed a renewal. It returns false
+// unless this host is the leader.
+func (t *Tracker) IsRenewalOverdue(now int64) bool {
+	for _, s := range t.sessions {
+		if renewedAt := s.expiresAt - int64(s.ttl); now-renewedAt > int64(s.ttl/overduePerTTL) {
+			return true
+		}
+	}
+	return false
+}

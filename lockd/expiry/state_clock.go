@@ -22,7 +22,7 @@ type stateClock struct {
 	value      time.Duration
 	appliedAt  int64 // when this host first saw the value
 	nextExpiry time.Duration
-	hasExpiry  bool  // some orphan lock has an expiry time
+	hasExpiry  bool  // something has an expiry time
 	lastStep   int64 // when this host last proposed AdvanceClock
 }
 
@@ -43,7 +43,7 @@ func (c *stateClock) observe(now int64, view *state.View) {
 	if view.Clock() != c.value {
 		c.value, c.appliedAt = view.Clock(), now
 	}
-	c.nextExpiry, c.hasExpiry = view.NextLockExpiry()
+	c.nextExpiry, c.hasExpiry = view.NextExpiry()
 }
 
 // stepDue returns when the clock should next be advanced, or MaxInt64 if nothing depends on it.

@@ -51,7 +51,6 @@ type Tracker struct {
 	// otherwise nil.
 	renewalInFlight *statepb.Command
 	lastCommitTime  int64 // how long the last such command took; 0 if it failed
-	hasLateRenewers bool  // see SetLateRenewers
 	// nextDeferredAt is when to propose the next entry that continues deferred work or an
 	// unfinished deadlock search. It is 0 if no such entry is needed.
 	nextDeferredAt int64
@@ -263,20 +262,13 @@ func (t *Tracker) NextDue() (at int64, ok bool) {
 	return at, at != math.MaxInt64
 }
 
-// SetLateRenewers says whether any host schedules its next renewal from when the last one was
-// applied, instead of when it was sent, as versions before 0.12 do. A slow commit already counts
-// twice against such a host's lease, so the leader must not hold back its renewals as well. The
-// caller must call NextDue afterward.
-func (t *Tracker) SetLateRenewers(exist bool) { t.hasLateRenewers = exist }
-
 // canProposeRenewals reports whether renewals are pending, and the previous ones have their result.
 //
 // A host repeats its renewal until it is applied. If the disks are slow, one entry for each
 // repetition would keep the log busy, and a busy log needs several syncs for one commit. Nothing is
 // lost by waiting, because a later entry could not be committed before the one in flight.
 func (t *Tracker) canProposeRenewals() bool {
-	mustWait := t.renewalInFlight != nil && !t.hasLateRenewers
-	return t.hasPending() && !mustWait
+	return t.hasPending() && t.renewalInFlight == nil
 }
 
 // NoteResult records that an entry has been applied or has failed. cmds is what TakeDue returned
@@ -303,10 +295,8 @@ func (t *Tracker) renewalsDue() int64 {
 	if t.hasBatches {
 		pause = int64(t.shortestTTL) / batchPausesPerTTL
 	}
-	if !t.hasLateRenewers {
-		slowPause := min(t.lastCommitTime+t.lastCommitTime/4, int64(t.shortestTTL)/slowPausesPerTTL)
-		pause = max(pause, slowPause)
-	}
+	slowPause := min(t.lastCommitTime+t.lastCommitTime/4, int64(t.shortestTTL)/slowPausesPerTTL)
+	pause = max(pause, slowPause)
 	return max(t.firstPendingAt+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 

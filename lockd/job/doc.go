@@ -2,9 +2,8 @@
 // state from it. It does no I/O and reads no clock.
 //
 // The file's value is one line that records the last [Start]. It alone determines whether the job
-// has been started in a period, and it is all that version 0.5 reads and writes. Everything else is
-// in a [Record], which is stored in an ordinary extended attribute. While it holds the lock, a run
-// writes them in this order:
+// has been started in a period. Everything else is in a [Record], which is stored in an ordinary
+// extended attribute. While it holds the lock, a run writes them in this order:
 //
 //	record (the start) ─► value ─► the command runs ─► record (the end) ─► [History], [Output]
 //

@@ -10,7 +10,7 @@ import (
 )
 
 // The extended attributes that hold a job's history and output. They are separate from [Attribute]
-// because the record there must stay small enough for version 0.6 to parse.
+// so that the record there stays small.
 const (
 	HistoryAttribute = Attribute + "-history" // finished runs, as a JSON array, newest first
 	OutputAttribute  = Attribute + "-output"  // see [Output]
@@ -125,12 +125,19 @@ func (f File) Runs() (History, error) {
 // that describes the run, followed by the raw bytes.
 type Output struct {
 	Run   Run
-	Bytes []byte // at most MaxOutput
+	UID   *uint32 // the user who stored it, as recorded by the daemon; nil if unknown
+	Bytes []byte  // at most MaxOutput
+}
+
+// outputHeader is the first line of an encoded Output.
+type outputHeader struct {
+	Run
+	UID *uint32 `json:"uid,omitempty"`
 }
 
 // Text encodes the output as an attribute value.
 func (o Output) Text() ([]byte, error) {
-	header, err := json.Marshal(o.Run)
+	header, err := json.Marshal(outputHeader{o.Run, o.UID})
 	return slices.Concat(header, []byte{'\n'}, o.Bytes), err
 }
 
@@ -140,9 +147,20 @@ func ParseOutput(text []byte) (Output, error) {
 	if !hasHeader || len(text) > MaxAttribute {
 		return Output{}, ErrOutput
 	}
-	o := Output{Bytes: rest}
-	if json.Unmarshal(header, &o.Run) != nil || !o.Run.isValid() {
+	var h outputHeader
+	if json.Unmarshal(header, &h) != nil || !h.isValid() {
 		return Output{}, ErrOutput
 	}
-	return o, nil
+	return Output{Run: h.Run, UID: h.UID, Bytes: rest}, nil
+}
+
+// SetOutputUID returns an encoded [Output] with the given UID. It returns malformed text unchanged.
+func SetOutputUID(text []byte, uid uint32) []byte {
+	o, err := ParseOutput(text)
+	if err != nil {
+		return text
+	}
+	o.UID = &uid
+	changed, _ := o.Text() // ParseOutput accepts only what can be encoded
+	return changed
 }

@@ -90,10 +90,10 @@ func (f File) Status() Status {
 	}
 
 	if s.Outcome == OK {
-		s.postponeOverdue(r.End) // version 0.6 counts from the start
+		s.postponeOverdue(r.End) // a record that version 0.6 wrote counts from the start
 	}
 	// A run with an unknown outcome may have succeeded. Without this rule, a job would become
-	// overdue even though version 0.5 runs it every night.
+	// overdue even though it runs every night with -F.
 	if ok && s.Outcome == Unknown {
 		s.postponeOverdue(start.StartTime)
 		if r.End.IsZero() {

@@ -22,6 +22,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 // ErrNoLeader is returned for a proposal or query that fails because of a simulated partition or
@@ -50,8 +51,8 @@ type entry struct {
 	done func()
 }
 
-// New returns an empty log that runs until Close.
-func New() *Log { return NewFrom(state.New()) }
+// New returns the log of a new cluster, which has the newest format level. It runs until Close.
+func New() *Log { return NewFrom(statetest.New()) }
 
 // NewFrom is like New, but continues from the given state.
 func NewFrom(s *state.State) *Log {

@@ -14,8 +14,8 @@
 //
 // # Which goroutine may call what
 //
-//   - IsDyingOfSignal, Tgid, Parent, Groups, Comm and ReadInfo take none of the process's kernel
-//     locks and do not touch its memory. Any goroutine may call them.
+//   - IsDyingOfSignal, Tgid, Parent, Groups, Comm, ReadInfo and ChildrenOfThread take none of the
+//     process's kernel locks and do not touch its memory. Any goroutine may call them.
 //   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon
 //     serves.
 //   - Owner, Reference, FindSharers, StuckChecker.IsStuck, OpenFlags, IsAddingWatch and WaitsForOFD

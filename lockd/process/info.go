@@ -45,7 +45,7 @@ func ReadInfo(tid uint32) (Info, error) {
 	}
 
 	info := Info{PID: tid, Tgid: Tgid(tid), Comm: string(parseComm(buf[:n])), Started: time.Duration(st.start) * clockTick}
-	info.HasPendingKill = st.pending&(1<<(unix.SIGKILL-1)) != 0
+	info.HasPendingKill = st.hasPendingKill()
 	if info.Tgid == 0 {
 		return Info{}, ErrGone
 	}

@@ -20,7 +20,8 @@ import (
 const WatcherThread = "lockfs-watcher"
 
 const (
-	jobMark = "/" // prefix of the thread name, which leaves 14 bytes for the job name
+	jobMark    = "/" // prefix of the thread name
+	maxJobSize = 14  // the bytes that it leaves
 	// maxJobThreads limits how many threads JobOf inspects. A process publishes the name of its job
 	// as the name of a thread (see DeclareJob), and that thread is one of the first that it starts.
 	maxJobThreads = 16
@@ -28,7 +29,16 @@ const (
 
 // DeclareJob publishes the job name of the calling process. It must be called before the first lock
 // request.
-func DeclareJob(name string) { <-StartNamedThread(jobMark + name) }
+func DeclareJob(name string) { <-StartNamedThread(jobMark + shortenJob(name)) }
+
+// shortenJob ends a long name with an ellipsis, after a whole character.
+func shortenJob(name string) string {
+	const ellipsis = "…"
+	if len(name) <= maxJobSize {
+		return name
+	}
+	return strings.ToValidUTF8(name[:maxJobSize-len(ellipsis)], "") + ellipsis
+}
 
 // StartNamedThread starts an idle thread whose only purpose is to make the given name appear in
 // /proc. The returned channel is closed once the name is set.

@@ -71,35 +71,20 @@ var renameCalls = map[string][]uint64{
 	"arm64": {38, 276 /* 32-bit: */, 329, 382},
 }
 
-// IsInRename reports whether a thread is known to be in rename(2). The goroutine that reads the
-// FUSE device must not call it.
-func IsInRename(tid uint32) bool {
+// IsInRename reports whether a thread is in rename(2). The second result is false if the thread
+// cannot be inspected. The goroutine that reads the FUSE device must not call it.
+func IsInRename(tid uint32) (isInRename, known bool) {
 	if tid == 0 {
-		return false
+		return false, false
 	}
-	nr, _, _ := parseSystemCall(readCallerSyscall(tid))
-	if slices.Contains(renameCalls[runtime.GOARCH], uint64(nr)) {
-		return true
+	words := readCallerSyscall(tid)
+	nr, _, _ := parseSystemCall(words)
+	// An io_uring(7) worker has no program counter, and its other fields are stale.
+	if nr >= 0 && parseHex(words[len(words)-1]) != 0 {
+		return slices.Contains(renameCalls[runtime.GOARCH], uint64(nr)), true
 	}
-	// An io_uring(7) worker is not in a system call, but root can read its kernel stack.
-	stack, _ := os.ReadFile(processPath(tid, "/stack"))
-	return bytes.Contains(stack, []byte("renameat"))
-}
-
-// mkdirCalls lists the system call numbers of mkdir(2) and mkdirat(2), like renameCalls.
-var mkdirCalls = map[string][]uint64{
-	"amd64": {83, 258 /* 32-bit: */, 39, 296},
-	"arm64": {34 /* 32-bit: */, 323},
-}
-
-// IsInMkdir reports whether a thread is known to be in mkdir(2). The goroutine that reads the FUSE
-// device must not call it.
-func IsInMkdir(tid uint32) bool {
-	if tid == 0 {
-		return false
-	}
-	nr, _, _ := parseSystemCall(readCallerSyscall(tid))
-	return slices.Contains(mkdirCalls[runtime.GOARCH], uint64(nr))
+	stack, _ := os.ReadFile(processPath(tid, "/stack")) // only root can read it
+	return bytes.Contains(stack, []byte("renameat")), len(stack) > 0
 }
 
 // lookupCalls lists, by architecture, the system calls that look up a path without modifying

@@ -33,6 +33,8 @@ const (
 	fieldExitCode = 52
 )
 
+func (st *stat) hasPendingKill() bool { return st.pending&(1<<(unix.SIGKILL-1)) != 0 }
+
 // statSize is the size of a buffer that is large enough for /proc/TID/stat.
 const statSize = 1024
 

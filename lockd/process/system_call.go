@@ -12,7 +12,8 @@ import (
 )
 
 // WaitsForOFD reports whether a thread is blocked in fcntl(2) on an open file description lock
-// (F_OFD_SETLKW), as opposed to a process-associated lock. The FUSE request does not say which.
+// (F_OFD_SETLK or F_OFD_SETLKW), as opposed to a process-associated lock. The FUSE request does not
+// say which.
 // WaitsForOFD returns false if the thread cannot be inspected. The goroutine that reads the FUSE
 // device must not call it (see the package comment).
 func WaitsForOFD(tid uint32) bool {
@@ -22,7 +23,7 @@ func WaitsForOFD(tid uint32) bool {
 	// Only fcntl(2) sends such a request, so the system call number, which differs for 32-bit
 	// programs, need not be checked.
 	_, _, cmd := parseSystemCall(readCallerSyscall(tid))
-	return cmd == unix.F_OFD_SETLKW
+	return cmd == unix.F_OFD_SETLKW || cmd == unix.F_OFD_SETLK
 }
 
 // addWatchCalls lists the system call numbers of inotify_add_watch(2) and fanotify_mark(2), by
@@ -91,11 +92,11 @@ func parseSystemCall(fields [][]byte) (nr int64, first, second uint64) {
 	if len(fields) < 3 {
 		return -1, 0, 0
 	}
-	n, ok := parseNumber(fields[0])
-	if !ok {
+	nr, err := strconv.ParseInt(string(fields[0]), 10, 64)
+	if err != nil {
 		return -1, 0, 0
 	}
-	return int64(n), parseHex(fields[1]), parseHex(fields[2])
+	return nr, parseHex(fields[1]), parseHex(fields[2])
 }
 
 // parseHex parses a hexadecimal argument, or returns 0.

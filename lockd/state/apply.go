@@ -198,6 +198,12 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 		s.commitValue(op.Commit, done)
 	case *statepb.Command_Invalidate:
 		s.invalidateValue(op.Invalidate, done)
+	case *statepb.Command_EndTerm:
+		s.endTerm(op.EndTerm, done)
+	case *statepb.Command_Register:
+		s.registerMember(op.Register, done)
+	case *statepb.Command_Unregister:
+		s.unregisterMember(op.Unregister, done)
 	case *statepb.Command_RangeLock:
 		s.lockRange(op.RangeLock, done)
 	case *statepb.Command_RangeUnlock:

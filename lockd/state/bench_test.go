@@ -15,7 +15,7 @@ import (
 // newFilledState returns a state with two sessions and the given number of files, in directories of
 // 1000 files each. If lock is set, session 1 holds a lock on every file.
 func newFilledState(tb testing.TB, files int, lock bool) (*State, *proposer) {
-	s, q := New(), &proposer{}
+	s, q := newAtLevel(NewestLevel), &proposer{}
 	q.apply(tb, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
 	q.apply(tb, s, 0, &statepb.OpenSession{Host: "b", Nonce: 2})
 	var dir uint64
@@ -161,7 +161,7 @@ func TestNewLockedFileAllocatesLittle(t *testing.T) {
 }
 
 // BenchmarkEndSession measures ending a session that has 30,000 reported locks, as happens when a
-// host dies. No other entry is applied in the meantime.
+// host dies. It includes the entries with which the leader continues that work, and no others.
 func BenchmarkEndSession(b *testing.B) {
 	const files = 30_000
 	for _, delay := range []string{"0", "5"} {
@@ -179,8 +179,12 @@ func BenchmarkEndSession(b *testing.B) {
 				}
 				s.View()
 				b.StartTimer()
-				if changes := q.apply(b, s, 0, &statepb.EndSession{Session: 1, Reason: statepb.EndReason_RESTART}); len(changes) < files {
-					b.Fatalf("EndSession produced %d changes, want at least %d", len(changes), files)
+				changes := len(q.apply(b, s, 0, &statepb.EndSession{Session: 1, Reason: statepb.EndReason_RESTART}))
+				for s.cur.HasDeferredWork() {
+					changes += len(q.apply(b, s, 0, &statepb.Barrier{}))
+				}
+				if changes < files {
+					b.Fatalf("EndSession produced %d changes, want at least %d", changes, files)
 				}
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/files, "ns/lock")

@@ -213,6 +213,7 @@ type Change struct {
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
 	IsKey     bool // NodeCreated: the command had KeyHint
+	IsKeyFile bool // NodeCreated: see Node.IsKeyFile
 	Absent    bool // HostRemoved: the host is transient, and may return
 	Event     Event
 	PID       uint32

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The state has a clock for expiring orphan locks that have a duration. It never runs ahead of real
-// time.
+// The state has a clock for expiring orphan locks that have a duration, and away members. It never
+// runs ahead of real time.
 //
 // The leader advances it with a command that says "the clock read From, and I applied that reading
 // By ago". The state adds By only if the clock still reads From. Each advance therefore covers an
@@ -31,16 +31,17 @@ const (
 // Clock returns the current reading of the state's clock, which times the expiry of orphan locks.
 func (v *View) Clock() time.Duration { return v.clock }
 
-// NextLockExpiry returns the earliest expiry time of any orphan lock, on the state's clock. If no
-// orphan lock has a duration, ok is false.
+// NextExpiry returns the earliest expiry time of any orphan lock or away member, on the state's
+// clock. If nothing expires, ok is false.
 //
-// The time is 0 if some lock's countdown has not started yet. The leader then advances the clock
-// promptly, which starts the countdown.
-func (v *View) NextLockExpiry() (end time.Duration, ok bool) {
-	if p, ok := v.orphans.byExpiry.Min(); ok {
+// The time is 0 if some countdown has not started yet. The leader then advances the clock promptly,
+// which starts the countdown.
+func (v *View) NextExpiry() (end time.Duration, ok bool) {
+	end, ok = v.members.nextExpiry()
+	if p, hasLock := v.orphans.byExpiry.Min(); hasLock && (!ok || p.Options.expiresAt < end) {
 		return p.Options.expiresAt, true
 	}
-	return 0, false
+	return end, ok
 }
 
 // ExpiryOf estimates the wall-clock time at which a lock expires. It returns the zero time if the
@@ -101,6 +102,7 @@ func (s *State) advanceClock(op *statepb.AdvanceClock) {
 		s.emit(Change{Kind: OrphanLockExpired, Ino: p.Ino, Mode: p.Mode, Token: p.Token, Host: p.Host, PID: p.PID, Name: p.Comm})
 		s.removeOrphanLock(p)
 	}
+	s.expireAwayMembers()
 }
 
 // resetKeyedLockExpiry restarts the countdown of every keyed lock after a restore. A process could

@@ -41,6 +41,13 @@ func (t *waitingState) applyOps(session uint64) []Change {
 	return t.applyInOneEntry(t, t.State, session, t.ops...)
 }
 
+// finishSearches continues the deferred searches until none is left, as the leader does.
+func (t *waitingState) finishSearches() {
+	for t.cur.HasDeferredSearch() {
+		t.apply(t, t.State, 0, &statepb.Barrier{})
+	}
+}
+
 func (t *waitingState) reportLock(pid int, ino uint64, mode queue.Mode) {
 	t.lastID++
 	t.addOp(1, &statepb.Report{Set: []*statepb.Reported{{
@@ -146,12 +153,14 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			t := newWaitingState(b, n+200)
 			pid, ino := bench.build(t)
 			t.applyOps(1)
+			t.finishSearches()
 			t.View()
 			b.ReportAllocs()
 			for b.Loop() {
 				w := t.newWait(pid, ino, queue.EX)
 				t.addOp(1, &statepb.Report{Set: []*statepb.Reported{w}})
 				t.applyOps(1)
+				t.finishSearches()
 				t.addOp(1, &statepb.Report{Gone: []*statepb.ReportKey{{Ino: w.Ino, Id: w.Id}}})
 				t.applyOps(1)
 			}
@@ -204,8 +213,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 		if err := x.Check(); err != nil {
 			t.Fatal(err)
 		}
-		x.addOp(1, &statepb.Barrier{})
-		told := putOff(x.applyOps(1))
+		told := putOff(x.apply(t, x.State, 0, &statepb.Barrier{})) // as the leader
 		if len(x.cur.deferredSearches) >= left || told != (len(x.cur.deferredSearches) > 0) {
 			t.Fatalf("%d deferred searches, want fewer than %d; SearchDeferred emitted = %v, want it only if any remain", len(x.cur.deferredSearches), left, told)
 		}
@@ -218,10 +226,9 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	}
 
 	y := &waitingState{State: other, proposer: x.proposer, TB: t}
-	y.index, y.last[1] = other.cur.index, x.last[1]-(x.index-other.cur.index)
+	y.index = other.cur.index
 	for y.index < x.index {
-		y.addOp(1, &statepb.Barrier{})
-		y.applyOps(1)
+		y.apply(t, y.State, 0, &statepb.Barrier{})
 	}
 	if x.View().Digest() != y.View().Digest() {
 		t.Error("a host restored from a snapshot reached a different state")
@@ -297,7 +304,6 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	const n = 1000
 	x := newWaitingState(t, n+10)
-	x.apply(t, x.State, 0, &statepb.RaiseLevel{Level: NewestLevel})
 	reportCycle := func(first, length int) {
 		for i := range length {
 			x.reportLock(1+first+i, uint64(4+first+i), queue.EX)

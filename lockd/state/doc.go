@@ -24,8 +24,9 @@
 //	limits                   limits.go, usage.go, reserve.go
 //	invariants               check*.go
 //	tree                     node.go, tree*.go, link.go, rename.go, removal_check.go,
-//	                         unlinked_file.go, slots.go, subtree_*.go
+//	                         unlinked_file.go, key_file.go, slots.go, subtree_*.go
 //	values                   value_*.go, generation*.go
+//	members of services      member.go, member_index.go
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go, job_index.go
 //	hosts and sessions       host_list.go, transient_hosts.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
@@ -33,7 +34,7 @@
 //	byte-range locks         ranges.go, range_*.go
 //	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go,
 //	                         process_name.go
-//	snapshots and restores   snapshot*.go, restore_tokens.go
+//	snapshots and restores   snapshot*.go, restore_time.go, restore_tokens.go
 //
 // # Sessions and locks
 //

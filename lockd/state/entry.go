@@ -119,6 +119,8 @@ func checkCommand(c *statepb.Command) error {
 		return cmp.Or(checkFields(op.Persist.Holder), checkFields(op.Persist.Terms))
 	case *statepb.Command_Adopt:
 		return checkFields(op.Adopt.Holder)
+	case *statepb.Command_Register:
+		return checkFields(op.Register.Holder)
 	case *statepb.Command_Keep:
 		if err := checkFields(op.Keep.Ended); err != nil {
 			return err

@@ -82,7 +82,7 @@ func seedEntries() [][]byte {
 
 // seedSnapshots applies the entries from seedEntries, and returns one snapshot per entry.
 func seedSnapshots(t testing.TB) (snapshots [][]byte) {
-	s := New()
+	s := newAtLevel(NewestLevel)
 	for i, e := range seedEntries() {
 		if _, err := s.Apply(uint64(i+1), e); err != nil {
 			t.Fatal(err)
@@ -105,7 +105,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(uint8(i), e)
 	}
 	f.Fuzz(func(t *testing.T, at uint8, entry []byte) {
-		s := New()
+		s := newAtLevel(NewestLevel)
 		if i := int(at) % len(entries); i > 0 {
 			var err error
 			if s, err = ReadSnapshot(bytes.NewReader(snapshots[i-1])); err != nil {

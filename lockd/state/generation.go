@@ -117,7 +117,7 @@ func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) b
 		return false
 	}
 	m := *n
-	m.SetContents(Contents{Generation: needed, Value: n.Value, Xattrs: n.Xattrs, Links: n.Links})
+	m.changeContents(func(c *Contents) { c.Generation = needed })
 	m.advanceCtime(s.commandTime)
 	s.setNode(&m)
 	return true

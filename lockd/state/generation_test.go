@@ -47,8 +47,7 @@ func (seen pathGenerations) check(v *View) error {
 // varies the budget to cover both methods.
 func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
 	property.Check(t, func(t *rapid.T) {
-		s, seen := New(), pathGenerations{}
-		s.cur.level = NewestLevel
+		s, seen := newAtLevel(NewestLevel), pathGenerations{}
 		s.SetStepsPerEntry(stepsPerMovedNode * rapid.IntRange(0, 4).Draw(t, "small"))
 		dirs := []uint64{Root} // directories have values too, so no files are needed
 		drawName := func() (uint64, []byte) {
@@ -78,8 +77,8 @@ func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
 
 func TestFloorsAreBoundedAndNeverTooLow(t *testing.T) {
 	const paths = 3 * maxOwnFloors
-	s := New()
-	s.cur.level, s.cur.highestGeneration = NewestLevel, 7
+	s := newAtLevel(NewestLevel)
+	s.cur.highestGeneration = 7
 	for i := range uint64(paths) {
 		if i == maxOwnFloors && s.cur.floors.floorOf(emptyPathHash.extend("/unused")) != 0 {
 			t.Error("an unused path has a floor before floors are shared")

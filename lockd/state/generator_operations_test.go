@@ -22,6 +22,7 @@ var operationKinds = func() (kinds []func(*commandGenerator) proto.Message) {
 		{5, (*commandGenerator).randomRemoval},
 		{5, (*commandGenerator).randomAttribute},
 		{3, (*commandGenerator).randomValue},
+		{4, (*commandGenerator).randomMembership},
 		{8, (*commandGenerator).randomRangeOperation},
 		{7, (*commandGenerator).randomReport},
 		{3, (*commandGenerator).randomConfirm},
@@ -50,7 +51,7 @@ func (g *commandGenerator) randomLeaderOperation() proto.Message {
 	case kind >= 7:
 		return &statepb.EndSession{Session: session, RenewedIndex: g.state.cur.index - g.number(1), Reason: statepb.EndReason(g.draw(2))}
 	case kind >= 4 && g.state.cur.HasTimedLocks() && !g.chance():
-		return &statepb.AdvanceClock{From: int64(g.state.cur.clock) - pick[int64](g, 0, 0, 0, 1e9), By: pick[int64](g, 1, 1e9, 20e9)}
+		return &statepb.AdvanceClock{From: int64(g.state.cur.clock) - pick[int64](g, 0, 0, 0, 1e9), By: pick[int64](g, 1, 1e9, 20e9, 60e9)}
 	case kind >= 4:
 		return &statepb.Barrier{}
 	}
@@ -88,6 +89,9 @@ func (g *commandGenerator) randomMake() proto.Message {
 	switch n := g.state.cur.Node(g.randomNode()); {
 	case n == nil || !g.state.cur.HasLinks() || !g.chance():
 		op.Dir, op.Lock, op.Perm = g.oneIn(3), g.chance(), pick[uint32](g, 0o644, 0o1777, 0o600|KeyHint)
+		if g.state.cur.HasKeyFiles() {
+			op.KeyFile, op.KeepsFile = g.oneIn(3), g.chance()
+		}
 	case g.chance():
 		op.Target = g.name()
 	case g.chance():
@@ -96,6 +100,35 @@ func (g *commandGenerator) randomMake() proto.Message {
 		op.Parent, op.Link = n.Parent, n.Ino
 	}
 	return op
+}
+
+func (g *commandGenerator) randomMembership() proto.Message {
+	v := &g.state.cur
+	if !v.HasMembers() {
+		return g.randomValue()
+	}
+	parent, name := g.randomEntry()
+	if files := slices.Collect(v.MemberFiles()); len(files) > 0 && g.oneIn(2) {
+		n := pick(g, files...)
+		parent, name = n.Parent, []byte(n.Name)
+	}
+	var ino uint64
+	if n := v.Lookup(parent, string(name)); n != nil {
+		ino = n.Ino
+	}
+
+	switch g.draw(7) {
+	case 5:
+		return &statepb.Unregister{Parent: parent, Name: name, Id: g.number(1)}
+	case 6:
+		return &statepb.SetXattr{Ino: ino, Name: []byte(XattrMaintenance), Value: g.name()}
+	case 7:
+		return &statepb.RemoveXattr{Ino: ino, Name: []byte(XattrMaintenance)}
+	}
+	return &statepb.Register{
+		Parent: parent, Name: name, Ino: ino, Uid: g.small(2), Id: g.number(1), Health: pick[uint32](g, 0, 0, 0, 1, 2),
+		Value: g.name(), Holder: &statepb.Holder{Pid: g.small(2)}, ReplacesValue: g.chance(),
+	}
 }
 
 func (g *commandGenerator) randomRemoval() proto.Message {
@@ -115,6 +148,9 @@ func (g *commandGenerator) randomAttribute() proto.Message {
 	ino, holdsLock := pick(g, g.busyNode(), g.randomNode()), g.state.Level() >= 4 && g.oneIn(2)
 	name := pick(g, XattrLockDelay, XattrLockDelay, XattrEphemeral, XattrReaderLocks, XattrSlots, XattrFence, XattrJob)
 	value := pick(g, "1", "1", "0", "20")
+	if name == XattrEphemeral && g.state.cur.HasKeyFiles() && g.chance() {
+		name, value = pick(g, XattrEphemeral, XattrKeyNames), pick(g, EphemeralKeys, "1")
+	}
 	if name == XattrFence {
 		value = pick(g, "kill", "reset")
 		g.sendAsHolder(ino)
@@ -149,6 +185,12 @@ func (g *commandGenerator) randomValue() proto.Message {
 		return &statepb.Update{Dir: ino, Uid: g.small(2), Files: []*statepb.FileUpdate{g.randomFileUpdate(ino), g.randomFileUpdate(ino)}}
 	}
 	op := &statepb.Commit{Ino: ino, Posix: g.chance()}
+	if g.state.cur.HasKeyFiles() {
+		if n != nil && g.oneIn(2) && (n.IsTermValue || g.chance()) {
+			return &statepb.EndTerm{Ino: ino}
+		}
+		op.OfKey, op.OfTerm = g.oneIn(2), g.oneIn(2)
+	}
 	if g.chance() {
 		op.Mtime = new(g.time)
 	}

@@ -19,7 +19,8 @@ func FuzzHistoriesAtLevel1(f *testing.F) { fuzzHistories(f, 1, 30) }
 func FuzzHistoriesAtLevel2(f *testing.F) { fuzzHistories(f, 2, 30) }
 func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
 func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 30) }
-func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 300) }
+func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 30) }
+func FuzzHistoriesAtLevel6(f *testing.F) { fuzzHistories(f, 6, 300) }
 
 // These constants bound the running time of one history, a log that the fuzzer generates. The
 // fuzzer fails any input that takes 10 s. They limit the number of entries, the steps spent on

@@ -7,7 +7,7 @@ import (
 
 // A HoldLabel describes a hold: who owns it, who ran sudo to take it, and why. The replicated
 // record has only one field for free text, so the label is stored there as tags followed by the
-// user's note. Older hosts display the tags verbatim:
+// user's note:
 //
 //	[lockfs owner="pipeline-17"] [lockfs sudo="alice"] release freeze
 //

@@ -122,8 +122,11 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	}
 
 	s.addLockCount(session, ino, -1)
-	// Invalidate the value and start the lock delay before the release grants the lock to the next
-	// waiter.
+	// Erase or invalidate the value, and start the lock delay, before the release grants the lock to
+	// the next waiter.
+	if l.grantedMode(session).Writes() {
+		s.eraseTermValue(ino, session)
+	}
 	c := s.invalidateAndDelay(ino, session, reason)
 	switch {
 	case c != nil:
@@ -196,20 +199,4 @@ func (s *State) dropNodeLocks(ino uint64) {
 	if _, found := s.cur.delays.Delete(ino); found {
 		s.changedParts |= partRest
 	}
-}
-
-// removeIfEphemeral removes a file that has no locks left, if it is in an ephemeral directory.
-func (s *State) removeIfEphemeral(ino uint64) {
-	n := s.cur.Node(ino)
-	isNamedFile := n != nil && !n.Dir && n.Parent != 0
-	if !isNamedFile || !s.cur.Node(n.Parent).Ephemeral {
-		return
-	}
-	if _, ok := s.cur.ranges.Get(ino); ok {
-		return
-	}
-	if _, ok := s.cur.locks.Get(ino); ok {
-		return
-	}
-	s.destroyNode(n)
 }

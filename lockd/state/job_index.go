@@ -14,15 +14,7 @@ import (
 const XattrJob = "user.lockfs-job"
 
 // JobFiles returns the files in the tree that have XattrJob, ordered by inode number.
-func (v *View) JobFiles() iter.Seq[*Node] {
-	return func(yield func(*Node) bool) {
-		for ino := range v.jobFiles.Scan {
-			if !yield(v.Node(ino)) {
-				return
-			}
-		}
-	}
-}
+func (v *View) JobFiles() iter.Seq[*Node] { return v.nodesOf(&v.jobFiles) }
 
 func (n *Node) isJobFile() bool {
 	if n == nil || n.Dir || n.Parent == 0 {

@@ -15,7 +15,7 @@ const (
 	// NewestLevel is the highest format level that this binary supports. To learn what each level
 	// adds, see xattrRules and the View methods that check the level. Most of them are in this
 	// file.
-	NewestLevel = 5
+	NewestLevel = 6
 )
 
 // Level returns the format level of the cluster.
@@ -125,7 +125,16 @@ func levelOf(c *statepb.Command) uint32 {
 		return 4
 	case *statepb.Command_RevokeKey, *statepb.Command_AdvanceClock:
 		return 5
+	case *statepb.Command_EndTerm, *statepb.Command_Register, *statepb.Command_Unregister:
+		return KeyFileLevel
+	case *statepb.Command_Commit:
+		if op.Commit.GetOfKey() || op.Commit.GetOfTerm() {
+			return KeyFileLevel
+		}
 	case *statepb.Command_Make:
+		if op.Make.KeyFile || op.Make.KeepsFile {
+			return KeyFileLevel
+		}
 		if op.Make.Link != 0 || len(op.Make.Target) > 0 {
 			return 4
 		}

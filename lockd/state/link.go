@@ -42,6 +42,8 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 		done.Code = Stale
 	case n.Dir:
 		done.Code = IsDir
+	case n.Member != nil:
+		done.Code = Busy
 	case n.Parent != op.Parent:
 		done.Code = OtherDirectory
 	case 1+len(n.Links) >= MaxNames:

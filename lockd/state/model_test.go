@@ -183,7 +183,7 @@ func (m *treeModel) write(path string, off int, data string, limit int) Code {
 
 func TestTreeModel(t *testing.T) {
 	property.Check(t, func(t *rapid.T) {
-		s := New()
+		s := newAtLevel(NewestLevel)
 		applyTo(t, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
 		applyTo(t, s, 0, &statepb.SetLimits{Depth: 4, Nodes: 12, ValueLen: 8, Bytes: 20})
 		m := &treeModel{nodes: map[string]*modelNode{"": {ino: Root, dir: true}}, maxDepth: 4, maxNodes: 12, maxBytes: 20}
@@ -326,7 +326,7 @@ func (m *rangeModel) grant() (ids []uint64) {
 
 func TestRangeModel(t *testing.T) {
 	property.Check(t, func(t *rapid.T) {
-		s := New()
+		s := newAtLevel(NewestLevel)
 		for i := range uint64(2) {
 			applyTo(t, s, 0, &statepb.OpenSession{Host: "h", Nonce: i})
 		}
@@ -406,7 +406,7 @@ func TestRangeModel(t *testing.T) {
 // TestHostModel checks that the state's host list behaves like a plain map.
 func TestHostModel(t *testing.T) {
 	property.Check(t, func(t *rapid.T) {
-		s, m := New(), map[string]Host{}
+		s, m := newAtLevel(NewestLevel), map[string]Host{}
 		word := rapid.SampledFrom([]string{"", "a", "b", "c", "d", "e"})
 		for range 40 {
 			id := word.Draw(t, "id")

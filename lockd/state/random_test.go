@@ -19,7 +19,8 @@ func checkCtimes(before, after *View) error {
 			return nil
 		}
 		same := *was
-		same.Invalid = n.Invalid // this flag does not affect the Ctime
+		same.Invalid = n.Invalid                                       // this flag does not affect the Ctime
+		same.changeContents(func(c *Contents) { c.Member = n.Member }) // nor does a member's record
 		if !reflect.DeepEqual(&same, n) {
 			return fmt.Errorf("node %d changed with its ctime at %d, then %d", ino, was.Ctime, n.Ctime)
 		}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
@@ -20,6 +21,8 @@ import (
 type releasedState struct {
 	in  *gob.Encoder
 	out *gob.Decoder
+
+	recorder logRecorder
 }
 
 // releasedRequest and releasedReply mirror Request and Reply in testdata/released.
@@ -39,36 +42,15 @@ type releasedReply struct {
 	Snapshot []byte
 }
 
-// stepEdits holds the source patches that add step reporting to each released version. A patched
-// version reports the same counts as spentSteps.
-var stepEdits = map[released.Version][]released.Edit{
-	released.V04: {
-		{File: "lockd/state/entry_steps.go", Old: "s.workSteps = s.stepsPerEntry", New: "commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry"},
-		{File: "lockd/state/entry_steps.go", Old: "// spend counts", New: `var commandSteps int
-			func (s *State) SpentSteps() [3]int { return [3]int{commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
-			// spend counts`},
-	},
-	released.V05:  {exportSpentSteps},
-	released.V06:  {exportSpentSteps},
-	released.V07:  {exportSpentSteps},
-	released.V08:  {exportSpentSteps},
-	released.V09:  {exportSpentSteps},
-	released.V010: {exportSpentSteps},
-	released.V011: {exportSpentSteps},
-}
-
+// exportSpentSteps makes the released version report the same counts as spentSteps.
 var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "func (s *State) spend", New: `
 	func (s *State) SpentSteps() [3]int { return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
 	func (s *State) spend`}
 
-// startReleased builds and starts the state machine of the released version.
-func startReleased(t *testing.T, v released.Version) *releasedState {
+// startReleased builds and starts the state machine of the last release.
+func startReleased(t *testing.T) *releasedState {
 	t.Helper()
-	names := "testdata/released/names_later.go"
-	if v == released.V01 {
-		names = "testdata/released/names_0.1.go"
-	}
-	cmd := exec.Command(v.BuildMain(t, []string{"testdata/released/main.go", names}, stepEdits[v]...))
+	cmd := exec.Command(released.Last.BuildMain(t, []string{"testdata/released/main.go"}, exportSpentSteps))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -122,6 +104,11 @@ func (r *releasedState) apply(t testing.TB, s *State, index uint64, entry []byte
 	case s.View().Digest() != a.Digest:
 		t.Fatalf("entry %d leads to a different state than in the released version", index)
 	}
+	r.recorder.add(recordedEntry{
+		index: index, budget: s.stepsPerEntry, isRefused: a.Refused != "", steps: a.Steps,
+		digest: a.Digest[:recordedDigestBytes], data: entry,
+	})
+
 	if !swap {
 		return s, err != nil
 	}
@@ -154,20 +141,13 @@ func (g *commandGenerator) damage(entry []byte) []byte {
 	return append(b, byte(g.number(255)), byte(g.number(255)))
 }
 
-// TestReleasedVersionComesToSameDigests checks that this version and each released one reach the
+// TestReleasedVersionComesToSameDigests checks that this version and the last release reach the
 // same state from the same log, because hosts of both versions may be in one cluster. It uses the
-// fixed log from seedEntries, and also random logs.
+// fixed log from seedEntries, and also random logs, which may raise the format level up to the
+// newest one that the release supports.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
-	for _, v := range released.Tested {
-		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })
-	}
-}
-
-// compareWithReleased applies the same logs to this version and to the released version v, and
-// compares the results. Some logs are generated at random, and may raise the format level up to the
-// newest one that v supports.
-func compareWithReleased(t *testing.T, v released.Version) {
-	released := startReleased(t, v)
+	v := released.Last
+	released := startReleased(t)
 	s := New()
 	for i, entry := range seedEntries() {
 		s, _ = released.apply(t, s, uint64(i+1), entry, true)
@@ -177,7 +157,7 @@ func compareWithReleased(t *testing.T, v released.Version) {
 	var refused, outOfSteps, outOfSearchSteps int
 	for seed := range uint64(*releasedSeeds) {
 		released.send(t, releasedRequest{})
-		g := &commandGenerator{draw: drawnFromBytes(fmt.Append(nil, seed)), state: New(), hasCrowds: v.Level >= 4 || seed%4 == 0}
+		g := &commandGenerator{draw: drawnFromBytes(fmt.Append(nil, seed)), state: New(), hasCrowds: true}
 		g.state.stepsPerEntry = pick(g, maxWorkSteps, 20*stepChange, stepChange)
 		firstLevel := pick(g, v.Level, v.Level, 1+g.small(int(v.Level-1)))
 		g.lastLevel = v.Level
@@ -208,7 +188,7 @@ func compareWithReleased(t *testing.T, v released.Version) {
 		}
 	}
 
-	if v.Level >= 4 && min(outOfSteps, outOfSearchSteps) == 0 {
+	if min(outOfSteps, outOfSearchSteps) == 0 {
 		t.Errorf("%d entries have used up the steps for commands, and %d those for searches; want some of each", outOfSteps, outOfSearchSteps)
 	}
 	for i := range operationField.Fields().Len() {
@@ -217,10 +197,15 @@ func compareWithReleased(t *testing.T, v released.Version) {
 			t.Errorf("the random logs have no %s", op.Name())
 		}
 	}
+	if *shouldRecord {
+		fixture.Must(t, os.WriteFile(recordedLogsPath(v.Level), released.recorder.text.Bytes(), 0o644))
+	}
 	t.Logf("%d entries refused, %d and %d out of steps; commands: %v", refused, outOfSteps, outOfSearchSteps, drawn)
 }
 
-var releasedSeeds = flag.Int("released-seeds", 40, "compare so many random logs with each released version")
+var shouldRecord = flag.Bool("record", false, "write the logs to testdata/recorded")
+
+var releasedSeeds = flag.Int("released-seeds", 40, "compare so many random logs with the last release")
 
 // seededTest prefixes failure messages with the seed of the random log.
 type seededTest struct {
@@ -237,8 +222,5 @@ func (t seededTest) Fatalf(format string, args ...any) {
 func isKnownTo(v released.Version, op protoreflect.FieldDescriptor) bool {
 	c := &statepb.Command{}
 	c.ProtoReflect().Mutable(op)
-	if c.GetRaiseLevel() != nil {
-		return v.Level > FirstLevel
-	}
 	return levelOf(c) <= v.Level
 }

@@ -16,6 +16,10 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if target == n {
 		return // both names lead to the same node
 	}
+	if n.Member != nil { // its process knows it only by its name
+		done.Code = Busy
+		return
+	}
 
 	isPosixForbidden := op.Posix && s.cur.ForbidsPosixRename(n, target, op.NewParent)
 	if isPosixForbidden || !s.mayMoveFence(op, n, done.Session) {

@@ -10,10 +10,9 @@ import (
 // that node.
 func TestRenameTarget(t *testing.T) {
 	var q proposer
-	s := New()
+	s := newAtLevel(NewestLevel)
 	const session = 1 // the index of the entry that opens it
 	q.apply(t, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
-	q.apply(t, s, 0, &statepb.RaiseLevel{Level: 2})
 	made := map[string]uint64{}
 	for _, name := range []string{"from", "to"} {
 		q.apply(t, s, session, &statepb.Make{Parent: Root, Name: []byte(name), Dir: true, Perm: 0o755})

@@ -49,6 +49,10 @@ func (v *View) GrowthBy(c *statepb.Command) (n *Node, more Usage) {
 				more.Bytes += len(op.SetXattr.Name) + attributeBytes
 			}
 		}
+	case *statepb.Command_Register:
+		if n = v.Node(op.Register.Ino); n != nil {
+			more.Bytes = registeredSize(op.Register) - len(n.Value) - n.Member.size()
+		}
 	case *statepb.Command_Update:
 		for _, f := range op.Update.Files {
 			if file := v.Node(f.Ino); file != nil && file.UID == quota.Root && f.Value != nil {

@@ -3,6 +3,7 @@ package state
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,7 +25,7 @@ import (
 // summary shows several commands per line:
 //
 //	HOST open [ttl=MS]      HOST leave|expire|restart|renew [clock=]    - tick [clock=]
-//	HOST mkdir|make PATH [perm=] [uid=] [lock]
+//	HOST mkdir|make PATH [perm=] [uid=] [lock] [key-file|keeps-file]
 //	HOST ln PATH NEW-PATH    HOST symlink PATH TARGET [uid=]
 //	HOST rm|rmdir PATH [posix] [drop] [ino=]       HOST mv PATH PATH [noreplace] [posix] [drop]
 //	HOST attr PATH [perm= uid= gid= mtime=]        HOST xattr PATH NAME VALUE [create|replace]
@@ -33,8 +34,8 @@ import (
 //	    [convert]
 //	HOST release PATH [KEEP]    HOST cancel PATH    HOST inuse PATH WAITER
 //	HOST removable|fixed PATH    HOST forget PATH    HOST keep PATH [copy=INDEX]
-//	HOST commit PATH VALUE [base=]    HOST write PATH OFFSET BYTES    HOST append PATH BYTES
-//	HOST truncate PATH SIZE
+//	HOST commit PATH VALUE [base=] [of-key] [of-term]    HOST end-term PATH
+//	HOST write PATH OFFSET BYTES    HOST append PATH BYTES    HOST truncate PATH SIZE
 //	HOST invalidate PATH    HOST update PATH NAME[@GENERATION][:VALUE]…
 //	HOST persist|adopt PATH id= mode= [key=]    HOST unpersist|close PATH id=    HOST revoke PATH
 //	HOST persist … time=SECONDS [note=]
@@ -56,6 +57,10 @@ import (
 // `level`, `hosts`, `usage` and `counts` print the state. `getlk` looks for a conflicting byte
 // range, and `limit steps=N` sets the step budget per entry.
 //
+// A script runs at the newest format level. A script about an old rule begins with the directive
+// `start level=N`, and its name begins with "level". The directive `level` prints "newest" for the
+// newest level, so that adding a level changes no output.
+//
 // After every step, the test checks that:
 //   - the invariants hold;
 //   - a replica restored from the previous snapshot produces the same changes and digest;
@@ -65,6 +70,20 @@ func TestScripts(t *testing.T) {
 		r := newScript(t)
 		datadriven.RunTest(t, path, r.run)
 	})
+}
+
+// TestScriptsAtFirstLevel covers the code that searches for deadlocks and checks a move below level
+// 4. That code is separate, but must give the same results in these scripts.
+func TestScriptsAtFirstLevel(t *testing.T) {
+	for _, name := range []string{"deadlock", "deadlock_behind_victim", "deadlock_denied", "deadlock_intents", "rename"} {
+		t.Run(name, func(t *testing.T) {
+			text, err := os.ReadFile("testdata/scripts/" + name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			datadriven.RunTestFromString(t, "start level=1\n----\n\n"+string(text), newScript(t).run)
+		})
+	}
 }
 
 type script struct {
@@ -84,13 +103,31 @@ type script struct {
 type endedCopy struct{ ino, index uint64 }
 
 func newScript(t *testing.T) *script {
-	return &script{t: t, state: New(), replica: New(), hosts: map[string]uint64{}, seqs: map[uint64]uint64{}, copies: map[endedCopy]*Node{}}
+	return &script{
+		t: t, state: newAtLevel(NewestLevel), replica: newAtLevel(NewestLevel),
+		hosts: map[string]uint64{}, seqs: map[uint64]uint64{}, copies: map[endedCopy]*Node{},
+	}
+}
+
+// newAtLevel returns the state before the first entry, raised to the given format level.
+func newAtLevel(level uint32) *State {
+	s := New()
+	s.raiseLevel(&statepb.RaiseLevel{Level: level})
+	s.changes = nil
+	return s
 }
 
 func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 	r.t = t
 	var out strings.Builder
 	switch d.Cmd {
+	case "start":
+		if len(r.views) > 0 {
+			t.Fatal("start must be the first directive")
+		}
+		var level int
+		d.ScanArgs(t, "level", &level)
+		r.state, r.replica = newAtLevel(uint32(level)), newAtLevel(uint32(level))
 	case "apply", "entry":
 		if d.HasArg("t") {
 			var sec int64
@@ -159,7 +196,11 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 			out.WriteByte('\n')
 		}
 	case "level":
-		fmt.Fprintln(&out, r.state.View().Level())
+		if level := r.state.Level(); level == NewestLevel {
+			fmt.Fprintln(&out, "newest")
+		} else {
+			fmt.Fprintln(&out, level)
+		}
 	case "hosts":
 		v := r.state.View()
 		for h := range v.Hosts() {
@@ -244,6 +285,15 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 	}
 	if n.Invalid {
 		out.WriteString(" invalid")
+	}
+	if n.IsKeyFile() {
+		out.WriteString(" key-file")
+	}
+	if n.IsTermValue {
+		out.WriteString(" term-value")
+	}
+	if m := n.Member; m != nil {
+		fmt.Fprintf(out, " member=%d(session=%d health=%d token=%d)", m.ID, m.Session, m.Health, m.Token>>TokenCountBits)
 	}
 	if n.IsUnlinked() {
 		fmt.Fprintf(out, " keepers=%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(v.RetainingSessions(ino)), "[]"), " ", ","))
@@ -502,6 +552,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "make", "mkdir":
 		parent, name := r.splitPath(arg(0))
 		op := &statepb.Make{Parent: parent, Name: []byte(name), Dir: verb == "mkdir", Perm: 0o644, Uid: uint32(num("uid")), Gid: uint32(num("gid")), Lock: is("lock")}
+		op.KeyFile, op.KeepsFile = is("key-file"), is("keeps-file")
 		if p := oct("perm"); p != nil {
 			op.Perm = *p
 		}
@@ -584,6 +635,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "commit":
 		base := r.state.cur.Node(ino())
 		op := &statepb.Commit{Ino: ino(), Change: &statepb.Commit_Whole{Whole: bytesAt(1)}, Posix: is("posix")}
+		op.OfKey, op.OfTerm = is("of-key"), is("of-term")
 		if base != nil {
 			op.BaseGeneration = base.Generation
 		}
@@ -600,6 +652,18 @@ func (r *script) parseCommand(line string) *statepb.Command {
 		c.Op = &statepb.Command_Commit{Commit: &statepb.Commit{Ino: ino(), Posix: true, Change: &statepb.Commit_Append{Append: bytesAt(1)}}}
 	case "truncate":
 		c.Op = &statepb.Command_Commit{Commit: &statepb.Commit{Ino: ino(), Posix: true, Change: &statepb.Commit_Truncate{Truncate: integer(1)}}}
+	case "end-term":
+		c.Op = newCommand(&statepb.EndTerm{Ino: ino()}).Op
+	case "register":
+		parent, name := r.splitPath(arg(0))
+		op := &statepb.Register{Parent: parent, Name: []byte(name), Perm: 0o644, Id: num("id"), Value: bytesAt(1), Health: uint32(num("health"))}
+		if n := r.state.cur.Lookup(parent, name); n != nil {
+			op.Ino = n.Ino
+		}
+		c.Op = newCommand(op).Op
+	case "unregister":
+		parent, name := r.splitPath(arg(0))
+		c.Op = newCommand(&statepb.Unregister{Parent: parent, Name: []byte(name), Id: num("id")}).Op
 	case "invalidate":
 		c.Op = &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: ino()}}
 	case "lock":
@@ -661,7 +725,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 }
 
 // flagOptions are the options without a value.
-var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "transient", "absent", "held", "force"}
+var flagOptions = []string{"lock", "key-file", "keeps-file", "of-key", "of-term", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "transient", "absent", "held", "force"}
 
 // parseFlag parses a flag name as printed by queue.Flags.String.
 func parseFlag(name string) (f queue.Flags, ok bool) {

@@ -103,6 +103,7 @@ func (s *State) dropSession(session uint64, reason Reason) {
 
 	for _, ino := range inos {
 		s.dropFileRanges(ino, session)
+		s.endMembership(ino, session, reason) // last, or the name could pass to the session's own requests
 	}
 	for _, ino := range inos {
 		for r := s.cur.firstReport(ino, session); r != nil; r = s.cur.firstReport(ino, session) {
@@ -170,6 +171,7 @@ func (s *State) continueStage(x *sessionState, ino uint64) (isComplete bool) {
 		// The reason no longer matters, because stageProtect has already acted on the real one.
 		s.dropSessionLock(ino, x.ID, ReasonLeft)
 		s.dropFileRanges(ino, x.ID)
+		s.endMembership(ino, x.ID, x.teardown.reason)
 		if s.cur.IsRetainedBy(ino, x.ID) {
 			s.dropRetainingSession(ino, x.ID)
 		}

@@ -36,7 +36,7 @@ func (b *recordBuffer) nodeRecord(v *View, n *Node) *statepb.Record {
 	*s = statepb.SavedNode{
 		Ino: n.Ino, Parent: n.Parent, Name: b.bytesOf(n.Name), Dir: n.Dir, Perm: n.Perm, Uid: n.UID, Gid: n.GID,
 		Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime, Generation: n.Generation, Invalid: n.Invalid, Value: n.Value,
-		Symlink: n.Symlink,
+		Symlink: n.Symlink, KeyFile: n.IsKeyFile(), TermValue: n.IsTermValue, Member: n.Member.toProto(),
 	}
 	for _, name := range n.Links {
 		s.Links = append(s.Links, []byte(name))

@@ -68,7 +68,6 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 // have been released.
 func TestMoveRecallsInBatches(t *testing.T) {
 	s, q := newFilledState(t, 0, false)
-	q.apply(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})
 	q.apply(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("old"), Dir: true})
 	for i := range uint64(maxRecallsPerAttempt + 10) {
 		q.apply(t, s, 1, &statepb.Make{Parent: 2, Name: fmt.Append(nil, i)})

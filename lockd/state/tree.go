@@ -85,6 +85,9 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	name := string(op.Name)
 	if n := s.cur.Lookup(op.Parent, name); n != nil {
 		done.Code, done.Ino = Exists, n.Ino
+		if op.KeepsFile {
+			s.keepFile(n, done.Session)
+		}
 		return
 	}
 
@@ -112,6 +115,10 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 		n.Dir, n.Symlink = false, true
 		n.SetContents(Contents{Value: op.Target})
 	}
+	if op.KeyFile && !n.Dir && !isSymlink {
+		n.Ephemeral = true
+		n.Invalid = true
+	}
 
 	s.cur.nextIno++
 	s.setNode(n)
@@ -119,7 +126,10 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
 
-	s.emit(Change{Kind: NodeCreated, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir, IsKey: op.Perm&KeyHint != 0})
+	s.emit(Change{
+		Kind: NodeCreated, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir,
+		IsKey: op.Perm&KeyHint != 0, IsKeyFile: n.IsKeyFile(),
+	})
 	if op.Lock && !isSymlink {
 		s.lockNewNode(n, done.Session)
 	}
@@ -216,6 +226,9 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 
 	o := *n
 	o.Parent, o.Name = 0, ""
+	if o.Member != nil {
+		o.changeContents(func(c *Contents) { c.Member = nil })
+	}
 	o.advanceCtime(s.commandTime)
 	s.setNode(&o)
 	s.setRetainingSessions(o.Ino, keepers)

@@ -16,6 +16,9 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	case old.Symlink:
 		done.Code = IsSymlink
 		return
+	case old.Member != nil && !writer:
+		done.Code = Busy
+		return
 	case op.Posix:
 	case !writer:
 		done.Code = NotHolder
@@ -25,7 +28,7 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 		return
 	}
 
-	value, code := s.newValue(op, old)
+	value, code := s.valueAfter(op, old)
 	if code != OK {
 		done.Code = code
 		return
@@ -43,23 +46,38 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 		n.Invalid = false
 	}
 
+	if !n.Dir && s.cur.isEphemeralDir(n.Parent) {
+		n.Ephemeral = op.OfKey
+	}
+
 	_, isWhole := op.Change.(*statepb.Commit_Whole)
-	s.storeValue(&n, value, done.Session, !isWhole)
+	s.storeValue(&n, newValue{bytes: value, isInPlace: !isWhole, isOfTerm: op.OfTerm && writer}, done.Session)
 	done.Generation = n.Generation
 }
 
-// storeValue sets a node's value, advances its generation, and stores the node. n must be a copy
-// that no view shares. inPlace is passed on as Change.InPlace.
-func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) {
-	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
-	n.advanceCtime(s.commandTime)
-	s.setNode(n)
-	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session, InPlace: inPlace})
+// A newValue is a value that is about to be stored.
+type newValue struct {
+	bytes     []byte
+	isInPlace bool // see Change.InPlace
+	isOfTerm  bool
+	member    *Member // any other value ends a membership
 }
 
-// newValue returns the value that results from a commit. When the whole value is replaced, the
+// storeValue sets a node's value, advances its generation, and stores the node. n must be a copy
+// that no view shares.
+func (s *State) storeValue(n *Node, value newValue, session uint64) {
+	n.SetContents(Contents{
+		Generation: s.cur.nextGeneration(n), Value: value.bytes, Xattrs: n.Xattrs, Links: n.Links,
+		IsTermValue: value.isOfTerm && len(value.bytes) > 0, Member: value.member,
+	})
+	n.advanceCtime(s.commandTime)
+	s.setNode(n)
+	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session, InPlace: value.isInPlace})
+}
+
+// valueAfter returns the value that results from a commit. When the whole value is replaced, the
 // result shares the command's bytes.
-func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
+func (s *State) valueAfter(op *statepb.Commit, n *Node) ([]byte, Code) {
 	old := n.Value
 	size, ok := newSize(op, uint64(len(old)), s.cur.limits.ValueLen)
 	if !ok {

@@ -27,7 +27,7 @@ func (s *State) updateValues(op *statepb.Update, done *Change) {
 		}
 		n := *s.cur.Node(made.Ino)
 		n.Mtime, n.Invalid = s.commandTime, false
-		s.storeValue(&n, f.Value, done.Session, false)
+		s.storeValue(&n, newValue{bytes: f.Value}, done.Session)
 	}
 }
 
@@ -98,7 +98,7 @@ func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
 		return Stale
 	case uint64(len(f.Value)) > v.limits.ValueLen:
 		return TooBig
-	case f.Value != nil && v.InLockDelay(file.Ino):
+	case f.Value != nil && (v.InLockDelay(file.Ino) || file.Member != nil):
 		return Busy
 	}
 	return OK

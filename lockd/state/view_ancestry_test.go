@@ -4,7 +4,7 @@ import "testing"
 
 func TestCanDescendFromDetectsLostChanges(t *testing.T) {
 	withFile := func(index, nextIno, generation uint64) *View {
-		s := New()
+		s := newAtLevel(NewestLevel)
 		if generation > 0 {
 			s.cur.nodes.Set(2, &Node{Ino: 2, Parent: Root, Name: "f", Contents: &Contents{Generation: generation}})
 		}

@@ -61,7 +61,9 @@ func TestViewAccessors(t *testing.T) {
 	if n, bytes := v.Counts(); n != 7 || bytes != 0 {
 		t.Errorf("Counts = %d nodes, %d bytes; want 7, 0", n, bytes)
 	}
-	if !v.IsFormatted() || v.Limits() != DefaultLimits() || v.Index() != q.index {
+	limits := DefaultLimits()
+	limits.Sessions = maxSessions // see liftSessionLimit
+	if !v.IsFormatted() || v.Limits() != limits || v.Index() != q.index {
 		t.Errorf("IsFormatted, Limits, Index = %v, %+v, %d; want true, the defaults, %d", v.IsFormatted(), v.Limits(), v.Index(), q.index)
 	}
 }

@@ -56,8 +56,10 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		done.Code = Invalid
 	case len(name) > maxNameLen:
 		done.Code = NameTooLong
-	case !checkXattr(n, name, op.Value), !s.cur.LevelPermitsXattr(name):
+	case !checkXattr(n, name, op.Value), !s.cur.LevelPermitsXattr(name, op.Value):
 		done.Code = Invalid
+	case name == XattrMaintenance && !found && n.Member == nil && !n.IsTermValue:
+		done.Code = NotFound // or a mistyped name could be taken for a success
 	case op.Create && found:
 		done.Code = Exists
 	case op.Replace && !found:
@@ -84,7 +86,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		done.Code = NoSpace
 		return
 	}
-	changed := Node{Contents: &Contents{Value: n.Value, Xattrs: xs}}
+	changed := Node{Contents: &Contents{Value: n.Value, Xattrs: xs, Member: n.Member}}
 	done.Code = s.cur.CheckCapacity(n.UID, 0, s.cur.countedBytes(&changed)-s.cur.countedBytes(n))
 	if done.Code != OK {
 		return
@@ -105,7 +107,7 @@ func (s *State) removeXattr(op *statepb.RemoveXattr, done *Change) {
 		done.Code = NoAttr
 		return
 	}
-	if name == XattrFence {
+	if name == XattrFence && n.ownProtection().fence != NoFence {
 		done.Code = s.checkFenceChange(n, done.Session, op.HoldsLock)
 		if done.Code != OK {
 			return
@@ -116,7 +118,7 @@ func (s *State) removeXattr(op *statepb.RemoveXattr, done *Change) {
 
 func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change) {
 	n := *old
-	n.SetContents(Contents{Generation: n.Generation, Value: n.Value, Xattrs: xs, Links: n.Links})
+	n.changeContents(func(c *Contents) { c.Xattrs = xs })
 	n.advanceCtime(s.commandTime)
 	switch name {
 	case XattrEphemeral:
@@ -128,4 +130,7 @@ func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change
 	s.setNode(&n)
 	done.Ino = n.Ino
 	s.emit(Change{Kind: XattrChanged, Ino: n.Ino, Name: name, Session: done.Session})
+	if name == XattrMaintenance {
+		s.noteMaintenance(&n, done.Session)
+	}
 }

@@ -9,16 +9,21 @@ import (
 // XattrPrefix are refused.
 const (
 	XattrPrefix = "user.lockfs."
-	// XattrEphemeral is "0" or "1" on a directory. With "1", each file in it is removed when its
-	// last lock is released.
+	// XattrEphemeral is "0", "1" or EphemeralKeys on a directory. With "1", each file in it is
+	// removed when its last lock is released; see key_file.go.
 	XattrEphemeral = "user.lockfs.ephemeral"
+	XattrKeyNames  = "user.lockfs.keynames"  // "0" or "1" on a directory, see [Node.ChecksKeyNames]
 	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see lock_delay.go
 	// XattrSlots is the number of slots in a directory for `lockfs run --slots`, from 1 to 1<<20.
 	XattrSlots = "user.lockfs.slots"
 
 	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.AllowsReaderLocks]
-	XattrFence       = "user.lockfs.fence"       // "kill" or "reset", see [View.FenceOf]
+	XattrFence       = "user.lockfs.fence"       // "kill", "reset" or FenceOptOut, see [View.FenceOf]
 )
+
+// EphemeralKeys is the value of XattrEphemeral on a directory that a package has set up for key
+// files. It does not change what the state does with any file.
+const EphemeralKeys = "keys"
 
 // XattrRule describes one supported extended attribute whose name starts with XattrPrefix.
 type XattrRule struct {
@@ -33,7 +38,13 @@ type XattrRule struct {
 // not know.
 var xattrRules = map[string]XattrRule{
 	XattrEphemeral: {level: FirstLevel, isValid: func(n *Node, value []byte) bool {
+		return n.Dir && (isZeroOrOne(value) || string(value) == EphemeralKeys)
+	}},
+	XattrKeyNames: {level: KeyFileLevel, isValid: func(n *Node, value []byte) bool {
 		return n.Dir && isZeroOrOne(value)
+	}},
+	XattrMaintenance: {level: KeyFileLevel, isValid: func(n *Node, _ []byte) bool {
+		return !n.Dir && !n.Symlink
 	}},
 	XattrLockDelay: {level: FirstLevel, isValid: func(_ *Node, value []byte) bool {
 		_, ok := parseNumber(value, maxLockDelaySeconds)
@@ -48,7 +59,7 @@ var xattrRules = map[string]XattrRule{
 	}},
 	// Only root may set a fence, because it causes other users' processes to be killed.
 	XattrFence: {level: 4, IsRootOnly: true, isValid: func(_ *Node, value []byte) bool {
-		return parseFence(value) != NoFence
+		return parseFence(value) != NoFence || string(value) == FenceOptOut
 	}},
 }
 
@@ -64,11 +75,20 @@ func FindXattrRule(name string) (rule XattrRule, ok bool) {
 	return rule, ok
 }
 
-// LevelPermitsXattr reports whether the format level is high enough for an extended attribute.
+// LevelPermitsXattr reports whether the format level is high enough for an extended attribute
+// with the given value.
 //
 // Below that level, SetXattr fails with Invalid, just as it does on older versions that do not know
 // the attribute. Because all hosts agree on that result, levelOf need not check attribute names.
-func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
+func (v *View) LevelPermitsXattr(name string, value []byte) bool {
+	if name == XattrEphemeral && string(value) == EphemeralKeys {
+		return v.HasKeyFiles()
+	}
+	if name == XattrFence && string(value) == FenceOptOut {
+		return v.level >= fenceOptOutLevel
+	}
+	return xattrRules[name].level <= v.level
+}
 
 // checkXattr reports whether an extended attribute is valid for the node. An attribute whose name
 // starts with XattrPrefix must be listed in xattrRules and satisfy its rule. Any other attribute is

@@ -10,10 +10,9 @@ import (
 
 // longerRunOf lists the tests that ./... leaves out, with the make target that runs them.
 var longerRunOf = map[string]string{
-	"tests/e2e/upgrade/old_crash_test.go": "test-releases",
-	"tests/system/lastrelease":            "test-last-release",
-	"tests/system/kubernetes":             "test-manifests",
-	"tests/benchmarks/services":           "bench-peers",
+	"tests/system/lastrelease":  "test-last-release",
+	"tests/system/kubernetes":   "test-manifests",
+	"tests/benchmarks/services": "bench-peers",
 }
 
 // make test and make test-all divide ./... between them. A build tag or a nested module would hide

@@ -19,6 +19,7 @@ import (
 var components = map[string][]string{
 	"deadlockDetector": {"cycleWaits"},
 	"holderQueries":    {},
+	"lateGrants":       {"holderWatch", "tryLockDelay"},
 	"mounts":           {},
 	"nodeChanger":      {"recallWatch"},
 	"notifier":         {},

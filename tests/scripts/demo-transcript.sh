@@ -15,7 +15,10 @@ list_steps() {
 output=$(mktemp)
 trap 'rm -f "$output"' EXIT
 status=0
-examples/demo.sh >"$output" || status=$?
+# The demo's default fence kills a shell, so it gets a PID namespace if we can make one.
+isolated=(unshare --pid --fork --kill-child --mount-proc)
+"${isolated[@]}" true 2>/dev/null || isolated=()
+"${isolated[@]}" bash -c 'examples/demo.sh; exit' >"$output" || status=$?
 cat "$output"
 [ "$status" = 0 ] || exit "$status"
 

@@ -73,7 +73,9 @@ install_test_programs() {
 		npm install --prefix "$tools/job-queue" --loglevel=error --ignore-scripts --no-audit --no-fund p-queue@8.1.0 || return
 	unpack_prometheus || return
 	apt_install systemd libpcre2-8-0 || return
-	unpack_nginx || return
+	unpack_server nginx || return
+	apt_install liblua5.3-0 libopentracing-c-wrapper0 || return
+	unpack_server haproxy || return
 	apt_install chromium
 }
 
@@ -93,13 +95,13 @@ unpack_prometheus() (
 	rm prometheus_*.deb
 )
 
-# unpack_nginx does the same for nginx.
-unpack_nginx() (
-	command -v nginx && return
+# unpack_server NAME does the same for a package with a program /usr/sbin/NAME.
+unpack_server() (
+	command -v "$1" && return
 	cd "$tools" || return
-	apt-get download -q -o APT::Sandbox::User=root nginx || cannot_run "cannot download Debian's package nginx" || return
-	dpkg-deb --fsys-tarfile nginx_*.deb | tar -x --strip-components=3 ./usr/sbin/nginx || return
-	rm nginx_*.deb
+	apt-get download -q -o APT::Sandbox::User=root "$1" || cannot_run "cannot download Debian's package $1" || return
+	dpkg-deb --fsys-tarfile "$1"_*.deb | tar -x --strip-components=3 "./usr/sbin/$1" || return
+	rm "$1"_*.deb
 )
 
 # list_sources [PATTERN…]: lists the project's files whose paths match a pattern, by default all. It

@@ -77,13 +77,13 @@ type ClusterClient interface {
 	// another process on the host holds the lock instead.
 	ConfirmLock(ctx context.Context, in *ConfirmLockRequest, opts ...grpc.CallOption) (*ConfirmLockAnswer, error)
 	// ListHolders returns the called host's locks on one resource, including those that are too new
-	// to have been reported. Versions before 0.10 do not implement it.
+	// to have been reported.
 	ListHolders(ctx context.Context, in *ListHoldersRequest, opts ...grpc.CallOption) (*ListHoldersAnswer, error)
 	// FindWriter returns the called host's PW or EX lock on one resource, and when the value was
-	// first committed during that lock. Hosts before version 0.11 do not implement it.
+	// first committed during that lock.
 	FindWriter(ctx context.Context, in *FindWriterRequest, opts ...grpc.CallOption) (*FindWriterAnswer, error)
 	// FindWriters is like FindWriter for many files, but returns only the locks during which a value
-	// was committed. Hosts before version 0.12 do not implement it.
+	// was committed.
 	FindWriters(ctx context.Context, in *FindWritersRequest, opts ...grpc.CallOption) (*FindWritersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error)
@@ -342,13 +342,13 @@ type ClusterServer interface {
 	// another process on the host holds the lock instead.
 	ConfirmLock(context.Context, *ConfirmLockRequest) (*ConfirmLockAnswer, error)
 	// ListHolders returns the called host's locks on one resource, including those that are too new
-	// to have been reported. Versions before 0.10 do not implement it.
+	// to have been reported.
 	ListHolders(context.Context, *ListHoldersRequest) (*ListHoldersAnswer, error)
 	// FindWriter returns the called host's PW or EX lock on one resource, and when the value was
-	// first committed during that lock. Hosts before version 0.11 do not implement it.
+	// first committed during that lock.
 	FindWriter(context.Context, *FindWriterRequest) (*FindWriterAnswer, error)
 	// FindWriters is like FindWriter for many files, but returns only the locks during which a value
-	// was committed. Hosts before version 0.12 do not implement it.
+	// was committed.
 	FindWriters(context.Context, *FindWritersRequest) (*FindWritersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error)

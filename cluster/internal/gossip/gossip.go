@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -63,6 +64,9 @@ type Gossip struct {
 	// shows that this host is a clone. A clone is a host that runs a separate cluster from a copy
 	// of another host's data directory. ConfirmCopy is optional, and must be set before Start.
 	ConfirmCopy func(address string) bool
+	// OnOtherCluster is called when this host rejects the member list of another cluster that has
+	// several hosts, with the IP address of one of them. It is optional, and must be set before Start.
+	OnOtherCluster func(host netip.Addr)
 
 	config    Config
 	log       *slog.Logger

@@ -139,8 +139,8 @@ func TestCallerIsNotJoinedWhileNamedHostIsDown(t *testing.T) {
 	}
 	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
 	waitForMembers(t, w, map[string]string{"caller": "y"})
-	if err := w.Rejoin(t.Context()); err != nil {
-		t.Fatal(err)
+	if err := w.Rejoin(t.Context()); err == nil || err.Error() != "127.0.11.60:1 does not respond" {
+		t.Fatalf("Rejoin = %v, want an error that names the host", err)
 	}
 	if got := w.JoinCandidates(); len(got) != 0 {
 		t.Errorf("JoinCandidates = %v, want none while the named host is down", got)

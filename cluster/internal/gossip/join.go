@@ -49,9 +49,9 @@ func (g *Gossip) CallerWithOtherKey() string {
 }
 
 // Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
-// It returns an error if ctx is done first, if a host accepts the connection but does not respond,
-// or if DNS may be hiding the hosts (see mayHideHosts) and none has responded. After an error,
-// JoinError and Members may be missing a reachable host.
+// It returns an error if ctx is done first. If this host has no cluster, it also returns one unless
+// all hosts of Config.Join have responded. After an error, JoinError and Members may be missing a
+// running host.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -68,9 +68,6 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 }
 
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
-
-var errUnresolved = errors.New("a name in --join cannot be resolved (the daemon's log says which), and no other host of --join responds; " +
-	"try again when it resolves, or replace it with an IP address")
 
 // JoinCandidates returns the live hosts that could admit this host to a cluster. A host normally
 // qualifies only if it is in the same cluster as some host in Config.Join.
@@ -100,7 +97,7 @@ func (g *Gossip) JoinCandidates() []Member {
 func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan error, 1)
 	for {
-		named, lookupErrors := g.resolveAll(g.config.Join)
+		named, unresolved := g.resolveAll(g.config.Join)
 		known, _ := g.resolveAll(g.joinAddresses())
 		if g.joinPointsAtOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
 			g.check.finish() // so that a host that is down does not delay startup
@@ -111,8 +108,8 @@ func (g *Gossip) keepJoined() {
 		strangers, joined, err := g.joinEach(missing)
 		g.noteJoinResponses(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
-		if err == nil && mayHideHosts(named, lookupErrors) && !g.hasJoinResponse.Load() {
-			err = errUnresolved
+		if err == nil && g.self.Load().Cluster == "" {
+			err = g.checkAllResponded(named, unresolved, joined)
 		}
 		ended <- err
 
@@ -261,36 +258,20 @@ func explainJoinError(address string, err error) (unjoinableHost, bool) {
 }
 
 // resolveAll resolves each address to its IP addresses. It logs and omits those that do not
-// resolve, and returns their errors.
-func (g *Gossip) resolveAll(addresses []string) (all [][]string, errs []error) {
+// resolve, and returns them separately.
+func (g *Gossip) resolveAll(addresses []string) (all [][]string, unresolved []string) {
 	for _, a := range addresses {
 		ctx, cancel := context.WithTimeout(context.Background(), tcpTimeout)
 		resolved, err := Resolve(ctx, g.config.Resolver, a)
 		cancel()
 		if err != nil {
 			g.ratelog.Warn("resolve "+a, "cannot resolve a join address", "address", a, "err", err)
-			errs = append(errs, err)
+			unresolved = append(unresolved, a)
 			continue
 		}
 		all = append(all, resolved)
 	}
-	return all, errs
-}
-
-// mayHideHosts reports whether running hosts may be behind the names that resolveAll has omitted.
-//
-// A name that does not exist is like a host that is down, because a machine often gets its name only
-// when it is created. That answer is not trusted if no address resolves at all, which suggests a
-// typo or the wrong DNS server. Any other error says nothing about the host.
-func mayHideHosts(resolved [][]string, errs []error) bool {
-	for _, err := range errs {
-		dnsError, isDNSError := errors.AsType[*net.DNSError](err)
-		isNonexistent := isDNSError && dnsError.IsNotFound
-		if !isNonexistent || len(resolved) == 0 {
-			return true
-		}
-	}
-	return false
+	return all, unresolved
 }
 
 // missingAddresses returns the resolved join addresses that still need a join attempt, because

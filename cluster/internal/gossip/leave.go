@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -63,7 +62,7 @@ func (g *Gossip) pingEach(hosts []serf.Member, pings *sync.WaitGroup) {
 	answered := make(chan struct{}, len(hosts))
 	for _, m := range hosts {
 		pings.Go(func() {
-			if _, err := g.serf.Memberlist().Ping(m.Name, &net.UDPAddr{IP: m.Addr, Port: int(m.Port)}); err == nil {
+			if g.ping(m) == nil {
 				answered <- struct{}{}
 			}
 		})

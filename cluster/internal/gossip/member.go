@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 
@@ -65,10 +66,7 @@ func (g *Gossip) tagsOf(m Member) map[string]string {
 const diskFullTag = "full"
 
 func memberOf(m serf.Member) Member {
-	reads, err := strconv.ParseUint(m.Tags["reads"], 10, 32)
-	if err != nil {
-		reads = 1 // versions that predate this tag support only the first level
-	}
+	reads, _ := strconv.ParseUint(m.Tags["reads"], 10, 32) // 0 if the tag is missing
 	return Member{
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], MaxFormatLevel: uint32(reads),
 		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag, DiskSlow: m.Tags["slow"] == "true",
@@ -138,5 +136,20 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	if attempt := g.lastAttempt.Load(); attempt != nil && attempt.address == memberOf(*members[0]).Gossip {
 		attempt.isForeign.Store(true)
 	}
+	if len(members) > 1 {
+		g.reportOtherCluster(members)
+	}
 	return errOtherCluster
+}
+
+// reportOtherCluster calls OnOtherCluster. The list may include an earlier host at this one's address.
+func (g *Gossip) reportOtherCluster(members []*serf.Member) {
+	for _, m := range members {
+		ip, isValid := netip.AddrFromSlice(m.Addr)
+		isOwnAddress := m.Addr.Equal(g.advertise) && int(m.Port) == g.port
+		if g.OnOtherCluster != nil && isValid && !isOwnAddress {
+			g.OnOtherCluster(ip.Unmap())
+			return
+		}
+	}
 }

@@ -46,7 +46,7 @@ func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendE
 
 var (
 	errDiskHangs  = errors.New("this host's disk does not respond; another host must lead")
-	errDeposed    = errors.New("a later term has started")
+	errDeposed    = errors.New("this host's term as the leader is over")
 	errNotWritten = errors.New("the follower cannot write its log")
 )
 
@@ -171,9 +171,14 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 			return errDeposed
 		}
 	}
+	isHeartbeat := len(req.Entries) == 0 && req.PrevLogEntry == 0
 	switch {
 	case t.raft().CurrentTerm() > req.Term:
 		// Raft may have read the entries while a new leader was overwriting them.
+		return errDeposed
+	case isHeartbeat && !t.isLeaderIn(req.Term):
+		// Raft continues a former leader's heartbeats until its last append returns, which would
+		// delay the election for as long.
 		return errDeposed
 	case t.log.hangs(): // otherwise heartbeats would continue and prevent an election
 		return errDiskHangs

@@ -16,8 +16,8 @@ import (
 //     extra fsync. After a crash, this misses only what was applied after the last append.
 //   - A clean stop saves the last applied entry as a storage.AppliedMark.
 //
-// An older version may pass such Extensions on to other hosts. The index that they record is valid
-// on those hosts too, because hosts that share an entry share all the entries before it.
+// A stored log may contain another host's Extensions. The index that they record is valid here too,
+// because hosts that share an entry share all the entries before it.
 
 // stampedLog wraps a log store. It records this host's applied index in the last entry of each
 // append, and removes that index from entries that are read back.

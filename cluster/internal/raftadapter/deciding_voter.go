@@ -51,7 +51,7 @@ func decidesCommit(r Leadership, to raft.ServerID, req *raft.AppendEntriesReques
 // safely use.
 func (t *Transport) withCommit(to raft.ServerID, req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if t.OnCommitSent == nil || !decidesCommit(t.raft(), to, req) {
-		return limitCommit(req) // receivers do this too, but not in older versions
+		return limitCommit(req) // the receiver does this too
 	}
 	deciding := *req
 	deciding.LeaderCommitIndex = lastIndex(req)

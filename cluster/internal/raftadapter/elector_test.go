@@ -361,7 +361,8 @@ func (h *elector) header() raft.RPCHeader {
 func (h *elector) sendHeartbeat(to *elector, term uint64) {
 	h.all.t.Helper()
 	var resp raft.AppendEntriesResponse
-	must(h.all.t, h.trans.AppendEntries(to.id, at(to.ip), &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: term}, &resp))
+	sender := h.trans.(*Transport).NetworkTransport // the transport itself refuses a false claim
+	must(h.all.t, sender.AppendEntries(to.id, at(to.ip), &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: term}, &resp))
 	if !resp.Success {
 		h.all.t.Fatalf("the heartbeat of term %d is refused: %+v", term, resp)
 	}

@@ -40,7 +40,9 @@ func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 // host cannot store entries, so that the leader does not count this host toward its quorum. A
 // leader that cannot commit then steps down, and the other voters can elect a working one.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
-	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
+	req := rpc.Command.(*raft.AppendEntriesRequest)
+	response, err := t.processHeartbeat(req)
+	echoPadding(req, response)
 	if err == nil && t.log.isFailing(t.config.HangTime) {
 		response, err = nil, errNotWritten
 	}

@@ -29,7 +29,6 @@ type logStore struct {
 	trans *Transport
 
 	wasCut      atomic.Bool               // the log was truncated since the last append
-	appendStart atomic.Pointer[time.Time] // start of the write in progress, or nil
 	failedAt    atomic.Pointer[time.Time] // time of the last append if it failed, or nil
 	retryCount  atomic.Int32              // number of operations being retried
 	lastCommand atomic.Pointer[entryID]   // see Raft.LastCommand
@@ -60,7 +59,7 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 // It retries until it succeeds if the log has just been truncated, or if a leader is appending a
 // configuration change. Raft would mishandle an error in either case (see logStore).
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
-	defer s.timeWrite()()
+	defer s.trans.writes.beginAppend()()
 	// an append means that there is a leader, possibly this host
 	s.trans.contactBeforeVotes.Store(nil)
 
@@ -164,41 +163,9 @@ func (s *logStore) retry(operation func() error) {
 	runtime.Goexit()
 }
 
-// timedVotes wraps raft's stable store, so that a stuck write of the term or vote counts as a hung
-// disk. Raft cannot append entries during such a write, so this host must stop acknowledging
-// heartbeats. Otherwise the leader could believe that it still had a quorum, and stay in office
-// while unable to commit.
-type timedVotes struct {
-	raft.StableStore
-	log *logStore
-}
-
-func (v timedVotes) Set(key, value []byte) error {
-	defer v.log.timeWrite()()
-	return v.StableStore.Set(key, value)
-}
-
-func (v timedVotes) SetUint64(key []byte, value uint64) error {
-	defer v.log.timeWrite()()
-	return v.StableStore.SetUint64(key, value)
-}
-
-// timeWrite starts timing a disk write by raft's main goroutine, so that a hung disk can be
-// detected. The caller must call done when the write has finished.
-func (s *logStore) timeWrite() (done func()) {
-	s.appendStart.Store(new(time.Now()))
-	return func() { s.appendStart.Store(nil) }
-}
-
-// hangs reports whether the disk is hung: a write has taken longer than HangTime, or a failed
-// operation is being retried.
-func (s *logStore) hangs() bool {
-	start := s.appendStart.Load()
-	if s.retryCount.Load() > 0 {
-		return true
-	}
-	return start != nil && time.Since(*start) > s.trans.config.HangTime
-}
+// hangs reports whether the disk is hung: a write has taken longer than HangTime for each of its
+// syncs, or a failed operation is being retried.
+func (s *logStore) hangs() bool { return s.retryCount.Load() > 0 || s.trans.writes.isOverdue() }
 
 // isFailing reports whether the disk is hung, or the last append failed within the given period.
 func (s *logStore) isFailing(period time.Duration) bool {

@@ -66,11 +66,7 @@ func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req
 	resp *raft.AppendEntriesResponse) error {
 	if longer := t.overlapOf(id, req); longer != nil && len(longer.Entries[0].Data) <= maxOverlap {
 		longer.Entries = append(longer.Entries, req.Entries...)
-		// Before version 0.4, a follower rejects this if the entry before the overlap has been
-		// compacted. Fall back to the original message in that case.
-		if err := t.NetworkTransport.AppendEntries(id, at, longer, resp); err != nil || resp.Success || resp.LastLog != req.PrevLogEntry {
-			return err
-		}
+		req = longer
 	}
 	return t.NetworkTransport.AppendEntries(id, at, req, resp)
 }

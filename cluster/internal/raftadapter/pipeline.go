@@ -12,8 +12,8 @@ import (
 )
 
 // AppendEntriesPipeline opens a connection on which a message can be sent before the previous one
-// has been acknowledged. Followers that run an older version do not support this, and raft then
-// sends each message with AppendEntries.
+// has been acknowledged. Until the follower has offered such connections, raft sends each message
+// with AppendEntries.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress) (raft.AppendPipeline, error) {
 	if !t.appends.IsOfferedBy(id) {
 		return nil, raft.ErrPipelineReplicationNotSupported

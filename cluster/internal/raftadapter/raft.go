@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // Raft is a running raft.Raft together with this package's corrections. Its methods shadow the
@@ -17,6 +19,7 @@ type Raft struct {
 	batcher *batcher
 
 	isTransferring atomic.Bool
+	steppedAsideAt atomic.Pointer[time.Time] // nil until StepAside is called
 	confirmations  confirmations
 
 	mu      sync.Mutex
@@ -28,7 +31,7 @@ type Raft struct {
 type Components struct {
 	Machine   raft.FSM
 	Log       raft.LogStore
-	Votes     raft.StableStore
+	Votes     *storage.VoteStore
 	Snapshots raft.SnapshotStore
 	Transport *Transport
 }
@@ -50,10 +53,12 @@ func Start(c *raft.Config, p Components) (*Raft, error) {
 	t.log = &logStore{cache: cache, trans: t}
 
 	c.MaxAppendEntries = MaxAppendEntries
-	r, err := raft.NewRaft(c, p.Machine, t.log, timedVotes{p.Votes, t.log}, p.Snapshots, t)
+	votes := &voteWriter{VoteStore: p.Votes, trans: t}
+	r, err := raft.NewRaft(c, p.Machine, t.log, votes, p.Snapshots, t)
 	if err != nil {
 		return nil, err
 	}
+	r.RegisterObserver(raft.NewObserver(nil, false, votes.noteRequest))
 	t.start(r)
 	return &Raft{
 		Raft: r, trans: t, batcher: newBatcher(batchedRaft{r, t}), closed: make(chan struct{}),
@@ -108,13 +113,22 @@ func (r *Raft) LastLeaderContact() time.Time {
 
 // LastEntry returns the last entry of this host's log, or of its snapshot if that is newer.
 func (r *Raft) LastEntry() (term, index uint64) {
+	last := lastEntry(r.Raft)
+	return last.term, last.index
+}
+
+func lastEntry(r *raft.Raft) entryID {
 	stats := r.Stats()
-	for _, name := range []string{"last_log", "last_snapshot"} {
-		if e := entryInStats(stats, name); term < e.term || (term == e.term && index < e.index) {
-			term, index = e.term, e.index
-		}
+	log, snapshot := entryInStats(stats, "last_log"), entryInStats(stats, "last_snapshot")
+	if log.isBehind(snapshot) {
+		return snapshot
 	}
-	return term, index
+	return log
+}
+
+// isBehind reports whether a log that ends at c is less up to date than one that ends at other.
+func (c entryID) isBehind(other entryID) bool {
+	return c.term < other.term || (c.term == other.term && c.index < other.index)
 }
 
 // entryInStats parses an entry's index and term from the map that raft.Raft.Stats returns. For

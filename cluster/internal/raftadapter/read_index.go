@@ -1,6 +1,7 @@
 package raftadapter
 
 import (
+	"errors"
 	"slices"
 	"sync"
 
@@ -101,6 +102,8 @@ func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error))
 	}
 }
 
+var errVotersChanged = errors.New("the voters have changed during the read")
+
 // probeVoter sends heartbeats to a voter for as long as any linearizable read is waiting for that
 // voter's confirmation.
 func (r *Raft) probeVoter(id raft.ServerID) {
@@ -117,6 +120,8 @@ func (r *Raft) probeVoter(id raft.ServerID) {
 			pause = minSendPause
 		} else if !r.trans.isLeaderIn(term) || !r.trans.pause(pause) {
 			r.confirmations.complete(term, raft.ErrLeadershipLost, func(*confirmation) bool { return true })
+		} else if !hasVote(r.trans.book.Configured(), id) { // it may have left, and never respond
+			r.confirmations.complete(term, errVotersChanged, func(c *confirmation) bool { return slices.Contains(c.voters, id) })
 		} else {
 			pause = min(2*pause, maxSendPause)
 		}

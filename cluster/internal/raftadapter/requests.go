@@ -55,7 +55,9 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 	case *raft.RequestVoteRequest:
 		t.correctVoteRequest(r)
 	case *raft.RequestPreVoteRequest:
-		t.correctPreVoteRequest(r)
+		if err := t.correctPreVoteRequest(r); err != nil {
+			return err
+		}
 	case *raft.TimeoutNowRequest:
 		if err := t.checkTransfer(r); err != nil {
 			return err

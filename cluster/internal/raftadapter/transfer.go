@@ -7,12 +7,18 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // We never use raft's own leadership transfer. It may choose a voter that is down, and then reject
 // all proposals for seconds. It may also never finish, in which case the host rejects all proposals
 // whenever it is the leader again. This file performs the same steps, with a timeout that the
 // caller chooses.
+
+// transferSyncs is how many syncs in a row it takes until the leader hears from its successor: those
+// that find the successor, and those for its vote.
+const transferSyncs = writerSyncs + storage.StoreSyncs
 
 // ApplyLog proposes an entry. It fails while a leadership transfer is in progress. The caller must
 // wait for the futures in the order of their entries (see batcher).
@@ -32,7 +38,7 @@ func (refusedFuture) Response() any  { return nil }
 
 // LeadershipTransfer transfers leadership to the first other voter that catches up with the log, by
 // making that voter start an election. It returns nil once this host has stepped down, or an error
-// if that takes longer than limit.
+// if that takes longer than limit, plus the time for transferSyncs.
 func (r *Raft) LeadershipTransfer(limit time.Duration) error {
 	var voters []raft.ServerID
 	for _, s := range r.trans.book.Configured() {
@@ -45,7 +51,7 @@ func (r *Raft) LeadershipTransfer(limit time.Duration) error {
 
 // LeadershipTransferToServer transfers leadership to whichever of the given voters catches up with
 // the log first. It returns nil once this host has stepped down, or an error if that takes longer
-// than limit.
+// than limit, plus the time for transferSyncs.
 func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.ServerID) error {
 	term, leads := leaderTerm(r.Raft)
 	if !leads {
@@ -56,6 +62,15 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 	}
 	defer r.isTransferring.Store(false)
 
+	return r.awaitStepDown(term, limit, func(ctx context.Context) { r.runTransfer(ctx, term, voters) })
+}
+
+// awaitStepDown runs transfer in the background, and waits until this host has stopped leading in
+// the given term. It returns an error if that takes longer than limit, plus the time for
+// transferSyncs. No host can renew its session meanwhile, so a single slow append does not extend
+// the wait.
+func (r *Raft) awaitStepDown(term uint64, limit time.Duration, transfer func(context.Context)) error {
+	limit += transferSyncs * r.trans.writes.steadySyncTime()
 	ctx, cancel := context.WithTimeout(r.trans.running, limit)
 	defer cancel()
 	changes := make(chan raft.Observation, 1)
@@ -63,7 +78,7 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
 
-	go r.runTransfer(ctx, term, voters)
+	go transfer(ctx)
 	for r.trans.isLeaderIn(term) {
 		select {
 		case <-changes:
@@ -78,12 +93,17 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 // an election.
 func (r *Raft) runTransfer(ctx context.Context, term uint64, voters []raft.ServerID) {
 	r.batcher.flush() // entries that were accepted before the transfer are committed before it
-	req := &raft.TimeoutNowRequest{RPCHeader: r.trans.header()}
 	for id := range r.findWriters(ctx, term, voters) {
-		if retryStaleConn(func() error { return r.trans.TimeoutNow(id, "", req, new(raft.TimeoutNowResponse)) }) == nil {
+		if r.requestElection(id) == nil {
 			return
 		}
 	}
+}
+
+// requestElection tells a voter to start an election. The voter responds before it stores its vote.
+func (r *Raft) requestElection(id raft.ServerID) error {
+	req := &raft.TimeoutNowRequest{RPCHeader: r.trans.header()}
+	return retryStaleConn(func() error { return r.trans.TimeoutNow(id, "", req, new(raft.TimeoutNowResponse)) })
 }
 
 // checkTransfer returns an error unless this host should obey a TimeoutNow request and start an
@@ -99,21 +119,27 @@ func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// StartElection makes this host a candidate immediately. The other voters are allowed to vote for
-// it even if they still follow the old leader. The callback receives the election's term before the
-// election starts. StartElection gives up if raft does not handle the request within the time
-// limit.
-func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) {
+// StartElection makes this host a candidate immediately, and waits until it has stored its own vote
+// and asked for the others. They are allowed to vote for it even if they still follow the old
+// leader. The callback receives the election's term before the election starts. StartElection gives
+// up, and returns false, if raft is busy with something else for longer than the time limit.
+func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) (hasStarted bool) {
 	// A candidate would keep waiting for votes that will not come, so make it a follower first.
 	// After an election that this method started, raft steps down only for a later term, so one
 	// term is skipped.
-	if r.Raft.State() == raft.Candidate {
-		if _, err := r.trans.InjectRequest(emptyRequest(r.CurrentTerm()+1), limit); err != nil {
-			return
+	for skipped := range uint64(2) {
+		if r.Raft.State() != raft.Candidate {
+			break
+		}
+		if _, err := r.trans.InjectRequest(emptyRequest(r.CurrentTerm()+skipped), limit+storage.StoreSyncs*r.SyncTime()); err != nil {
+			return false
 		}
 	}
 
 	begin(r.CurrentTerm() + 1)
-	// If this fails, the caller retries.
-	_, _ = r.trans.InjectRequest(&raft.TimeoutNowRequest{RPCHeader: r.trans.header()}, limit)
+	if _, err := r.trans.InjectRequest(&raft.TimeoutNowRequest{RPCHeader: r.trans.header()}, limit); err != nil {
+		return false
+	}
+	r.AwaitIdle()
+	return true
 }

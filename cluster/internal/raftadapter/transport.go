@@ -42,6 +42,7 @@ type Transport struct {
 	OnCommitSent func(to raft.ServerID, index, term uint64)
 
 	log             *logStore
+	writes          writeTimer
 	pipelines       pipelineSet
 	batching        batchPolicy
 	missedHeartbeat atomic.Pointer[heartbeat] // the last heartbeat that raft was too busy to handle
@@ -85,7 +86,7 @@ type TransportConfig struct {
 	Timeout time.Duration // for the response to a message
 	Logger  hclog.Logger
 
-	HangTime time.Duration // how long an append may take before the disk counts as hung
+	HangTime time.Duration // how long a sync may take before the disk counts as hung
 	// StallTime is how long an incoming snapshot may make no progress before it is aborted.
 	StallTime time.Duration
 	// Disconnect closes the connections to a host. It is called when a snapshot transfer from that
@@ -111,6 +112,7 @@ func NewTransport(c TransportConfig) *Transport {
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(c.Book.Addresses), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
 	})
+	t.writes.hangTime = c.HangTime
 	t.running, t.stop = context.WithCancel(context.Background())
 	return t
 }

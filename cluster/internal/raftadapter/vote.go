@@ -1,6 +1,9 @@
 package raftadapter
 
 import (
+	"errors"
+	"time"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -36,7 +39,7 @@ import (
 //
 // A vote may be read by a different version from the one that stored it. This version treats a
 // stored address as a vote for an unknown host, and grants no other vote in that term. That costs
-// nothing, because a candidate asks only once per term.
+// at most one election.
 //
 // In the table's last row, the voter and the candidate both run 2620714, and the candidate has
 // moved to an address at which another host, or the voter itself, campaigned in the very same term.
@@ -75,9 +78,16 @@ func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 // If this host's configuration is stale, raft may reject a valid candidate's pre-vote. That is
 // harmless, because only the library's fallback elections use pre-votes. Elections normally come
 // from StartElection, which skips that phase.
-func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
+//
+// It returns an error while this host is voting (see IsVoting). On slow disks, an election outlasts
+// the library's timeout, and a fallback election would disrupt it.
+func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) error {
+	if t.writes.isVoting() {
+		return errors.New("an election is in progress")
+	}
 	t.book.NoteAddress(string(r.ID), string(r.Addr))
 	r.Addr = r.ID
+	return nil
 }
 
 // RequestVote asks another host for its vote. It sends this host's ID in place of its address,
@@ -95,7 +105,16 @@ func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *ra
 	}
 	named := *req // copy, because raft reads req concurrently
 	named.Addr = req.ID
-	if err := retryStaleConn(func() error { return t.NetworkTransport.RequestVote(id, at, &named, resp) }); err != nil {
+	ask := func() error { return t.NetworkTransport.RequestVote(id, at, &named, resp) }
+	start := time.Now()
+	err := retryStaleConn(ask)
+	// A slow disk can take longer to store a vote than the transport waits. The voter grants the
+	// same vote again.
+	hasTimedOut := err != nil && time.Since(start) >= t.config.Timeout
+	if hasTimedOut && t.raft().State() == raft.Candidate && t.raft().CurrentTerm() == req.Term {
+		err = retryStaleConn(ask)
+	}
+	if err != nil {
 		return err
 	}
 	return t.checkTerm(resp.Term)

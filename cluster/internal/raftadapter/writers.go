@@ -13,9 +13,13 @@ import (
 // one that leaves the working hosts in a minority. No entry could then be committed, not even one
 // that undoes the change.
 
+// writerSyncs is how many syncs in a row findWriters may need: the leader and then a follower store
+// its entry, each after the append that it is busy with.
+const writerSyncs = 4
+
 // AwaitWriters checks that enough followers are currently able to store entries. It appends an
 // empty entry to the log, and waits for the given followers to store it. It reports whether the
-// required number of them did so within the time limit.
+// required number of them did so within the time limit, plus the time for writerSyncs.
 func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Duration) bool {
 	if count <= 0 {
 		return true
@@ -24,7 +28,7 @@ func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Dur
 	if !leads {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(r.trans.running, limit)
+	ctx, cancel := context.WithTimeout(r.trans.running, limit+writerSyncs*r.SyncTime())
 	defer cancel()
 	for range r.findWriters(ctx, term, followers) {
 		count--

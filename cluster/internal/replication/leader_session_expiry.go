@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
+	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/expiry"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -18,7 +19,8 @@ import (
 // own, and those of the hosts that use it as their relay.
 //
 // It uses CLOCK_MONOTONIC, which stops while the machine is suspended. A leader that was suspended
-// therefore expires sessions late, never early.
+// therefore expires sessions late, never early. For the same reason, it leaves out the time that
+// the clock gains while a time daemon slews it.
 type SessionExpirer struct {
 	// RenewLease is called for each of this host's renewals once its batch has been applied. It
 	// must be set before the first renewal.
@@ -28,11 +30,13 @@ type SessionExpirer struct {
 	propose    ProposeFunc
 	wakeStream func()
 	start      time.Time // origin of the monotonic clock
+	slewMeter  boottime.SlewMeter
 
 	mu      sync.Mutex // locked before the mu of the EntryRouter
 	tracker *expiry.Tracker
 	timer   *time.Timer // fires when the next command is due; nil if none is
 	stopped bool
+	lastNow int64 // the latest result of now
 	// expiring holds the sessions whose expiry this host has proposed, so that it can print a
 	// warning once the expiry is applied. An earlier warning could be false, because this host may
 	// have been deposed without knowing it.
@@ -62,7 +66,12 @@ func NewSessionExpirer(log *ratelog.Log, propose ProposeFunc, wakeStream func())
 	}
 }
 
-func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
+// now returns the tracker's time, which never goes back. The caller must hold e.mu.
+func (e *SessionExpirer) now() int64 {
+	elapsed := time.Since(e.start)
+	e.lastNow = max(e.lastNow, int64(elapsed-e.slewMeter.Measure(elapsed).Gained))
+	return e.lastNow
+}
 
 // A ClockReading is a value of the replicated state's clock, and the local time when this host saw
 // it. SeenAt may be later than the true time, but never earlier. A reload hands over the reading,
@@ -78,7 +87,8 @@ func (e *SessionExpirer) ReadClock() ClockReading {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	value, at := e.tracker.ExportClock()
-	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at))}
+	gained := e.slewMeter.Measure(time.Since(e.start)).Gained
+	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at) + gained)}
 }
 
 // ImportClock restores the previous daemon's reading of the replicated state's clock after a
@@ -136,15 +146,6 @@ func (e *SessionExpirer) StopLeading() {
 	e.wake()
 }
 
-// SetLateRenewers says whether any host runs a version before 0.12. See
-// [expiry.Tracker.SetLateRenewers].
-func (e *SessionExpirer) SetLateRenewers(exist bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.tracker.SetLateRenewers(exist)
-	e.proposeDue()
-}
-
 // HandleSnapshot is called when a snapshot has replaced the state. On the leader, it gives every
 // session a full TTL from now.
 func (e *SessionExpirer) HandleSnapshot(view *state.View) {
@@ -169,6 +170,13 @@ func (e *SessionExpirer) Renew(session uint64, stamp int64) {
 	if !leading {
 		e.wake()
 	}
+}
+
+// IsRenewalOverdue reports whether this host is the leader, and some host has missed a renewal.
+func (e *SessionExpirer) IsRenewalOverdue() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.tracker.IsRenewalOverdue(e.now())
 }
 
 func (e *SessionExpirer) wake() {

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -72,6 +73,9 @@ func (d *expirerTest) line(f string, args ...any) {
 }
 
 func (d *expirerTest) apply(cmds ...*statepb.Command) {
+	if d.index == 0 {
+		cmds = slices.Insert(cmds, 0, statetest.RaiseLevel(state.NewestLevel))
+	}
 	d.index++
 	changes, err := d.state.Apply(d.index, state.EncodeEntry(cmds))
 	if err != nil {
@@ -98,18 +102,18 @@ func TestRenewalsAreGathered(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		d.Renew(1, 100) // waits a hundredth of the TTL for others
 		d.Renew(2, 200) // joins the same entry
-		time.Sleep(500 * time.Millisecond)
-		d.Renew(1, 101) // a tenth of the TTL after the last
+		time.Sleep(110 * time.Millisecond)
+		d.Renew(1, 101) // a fortieth of the TTL after the last
 		d.Renew(1, 102) // replaces the previous stamp
 		time.Sleep(5 * time.Second)
-		d.want(t, "3.1 renew 1@100 2@200", "4.1 renew 1@102")
+		d.want(t, "3.1 renew 1@100 2@200", "3.4 renew 1@102")
 		// While this host is not the leader, renewals are buffered.
 		d.StopLeading()
 		d.Renew(2, 201)
 		time.Sleep(5 * time.Second)
 		d.want(t)
 		d.StartLeading(d.state.View)
-		d.want(t, "13.5 renew 2@201")
+		d.want(t, "13.1 renew 2@201")
 		d.Stop()
 	})
 }

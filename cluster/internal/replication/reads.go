@@ -16,7 +16,7 @@ import (
 type ReadDone func(index uint64, err error)
 
 // ErrNoReadIndex means that a linearizable read must go through the log instead: there is no
-// leader, the leader has just been elected, or the leader or a relay runs an older version.
+// leader, or the leader has just been elected.
 var ErrNoReadIndex = errors.New("no leader has confirmed the current log position")
 
 // RequestReadIndex asks the leader for the log index that a linearizable read must wait for. The

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -86,9 +87,10 @@ func TestBatchKeepsDeletedNodesAcrossCheckpoints(t *testing.T) {
 		OnCheckpoint: func(view *state.View, _ int) { checkpoints = append(checkpoints, view) },
 		Fail:         func(err error) { t.Fatal(err) },
 	})
-	m.Replace(state.New())
+	m.Replace(statetest.New())
 
-	var index, seq uint64
+	const session = 2 // the index of the entry that opens it
+	index, seq := m.View().Index(), uint64(0)
 	entry := func(c *statepb.Command) *raft.Log {
 		index++
 		if c.Session != 0 {
@@ -98,14 +100,14 @@ func TestBatchKeepsDeletedNodesAcrossCheckpoints(t *testing.T) {
 		return &raft.Log{Index: index, Data: state.EncodeEntry([]*statepb.Command{c})}
 	}
 	create := func(name string) *raft.Log {
-		return entry(&statepb.Command{Session: 1, Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte(name)}}})
+		return entry(&statepb.Command{Session: session, Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte(name)}}})
 	}
 	remove := func(name string) *raft.Log {
 		op := &statepb.Remove{Parent: state.Root, Name: []byte(name), Posix: true, Drop: true}
-		return entry(&statepb.Command{Session: 1, Op: &statepb.Command_Remove{Remove: op}})
+		return entry(&statepb.Command{Session: session, Op: &statepb.Command_Remove{Remove: op}})
 	}
 	renew := func() *raft.Log {
-		return entry(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Renewals: []*statepb.Renewal{{Session: 1}}}}})
+		return entry(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Renewals: []*statepb.Renewal{{Session: session}}}}})
 	}
 
 	openSession := entry(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "a", Nonce: 1}}})

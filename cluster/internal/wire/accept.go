@@ -21,6 +21,8 @@ type listener struct {
 	open   atomic.Bool // Listen was called, and Close was not
 	once   sync.Once
 	closed chan struct{}
+
+	onForeignCaller atomic.Pointer[func(netip.Addr)] // see Port.OnForeignCaller
 }
 
 func newListener(p *Port) *listener {
@@ -169,6 +171,9 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 	if code := p.checkPreface(pre, self); code != accepted {
 		if code == OtherCluster {
 			p.foreignCaller.Store(&ForeignCaller{IP: ipOf(raw.RemoteAddr()), Time: time.Now()})
+			if notify := p.listeners[pre.purpose].onForeignCaller.Load(); notify != nil {
+				(*notify)(ipOf(raw.RemoteAddr()))
+			}
 		}
 		return nil, p.refuse(conn, code, pre, self)
 	}
@@ -282,3 +287,9 @@ type ForeignCaller struct {
 // LastForeignCaller returns the most recent host from another cluster that tried to connect, or nil
 // if there was none.
 func (p *Port) LastForeignCaller() *ForeignCaller { return p.foreignCaller.Load() }
+
+// OnForeignCaller sets a function to call whenever a host of another cluster tries to connect for
+// the given purpose.
+func (p *Port) OnForeignCaller(purpose Purpose, notify func(caller netip.Addr)) {
+	p.listeners[purpose].onForeignCaller.Store(&notify)
+}

@@ -50,8 +50,12 @@ func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn
 func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self Identity) (c *Conn, err error) {
 	raw, err := p.config.Dial(ctx, address)
 	if err != nil {
+		if ctx.Err() != nil {
+			return nil, fmt.Errorf("connect to %s: no answer: %w", address, context.Cause(ctx))
+		}
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
+	noteStep(ctx)
 	stopDeadline := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
 		if err != nil {
@@ -82,6 +86,7 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		if err := t.HandshakeContext(ctx); err != nil {
 			return nil, p.dialerTLSError(address, err)
 		}
+		noteStep(ctx)
 		conn = t
 	}
 
@@ -96,10 +101,11 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		return nil, err
 	}
 
+	noteStep(ctx)
 	if !stopDeadline() {
 		return nil, fmt.Errorf("connect to %s: %w", address, context.Cause(ctx))
 	}
-	c = &Conn{Conn: conn, port: p, purpose: purpose, peer: a.from, isDialed: true, offersAppends: a.text == appendsOffer}
+	c = &Conn{Conn: conn, socket: raw, port: p, purpose: purpose, peer: a.from, isDialed: true, offersAppends: a.text == appendsOffer}
 	if !p.add(c) {
 		return nil, fmt.Errorf("connect to %s: %w", address, net.ErrClosed)
 	}
@@ -166,16 +172,22 @@ func checkPrefaceReply(a prefaceReply, address string, purpose Purpose, self Ide
 	return refused
 }
 
-// setUserTimeout sets how long sent data may stay unacknowledged before the kernel closes the
+// setUserTimeout applies userTimeout to a new connection.
+func setUserTimeout(c net.Conn) { setAckTimeout(c, userTimeout) }
+
+// setAckTimeout sets how long sent data may stay unacknowledged before the kernel closes the
 // connection. If the option cannot be set, the kernel's default limit applies.
-func setUserTimeout(c net.Conn) {
+func setAckTimeout(c net.Conn, timeout time.Duration) {
+	if simulated, ok := c.(interface{ SetUserTimeout(time.Duration) }); ok {
+		simulated.SetUserTimeout(timeout)
+	}
 	s, ok := c.(syscall.Conn)
 	if !ok {
 		return
 	}
 	if rc, err := s.SyscallConn(); err == nil {
 		_ = rc.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout/time.Millisecond))
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout/time.Millisecond))
 		})
 	}
 }

@@ -55,6 +55,10 @@ type Client struct {
 // Peer returns the identity of the other host.
 func (c *Client) Peer() Identity { return c.conn.Peer() }
 
+// SetAckTimeout makes the connection break if the other host's kernel leaves data unacknowledged for
+// that long. It measures only the network, so a slow daemon or disk does not count.
+func (c *Client) SetAckTimeout(timeout time.Duration) { setAckTimeout(c.conn.socket, timeout) }
+
 // Close cancels all calls and closes the connection. It closes the underlying connection first,
 // because gRPC could otherwise spend seconds trying to send a final message to an unresponsive
 // peer.

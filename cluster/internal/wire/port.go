@@ -245,6 +245,7 @@ func (p *Port) removePending(c net.Conn) {
 // Conn is a connection between two hosts, after its handshake.
 type Conn struct {
 	net.Conn
+	socket        net.Conn // the TCP connection; set on dialed connections
 	port          *Port
 	purpose       Purpose
 	peer          Identity

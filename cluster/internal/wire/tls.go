@@ -74,7 +74,9 @@ func (p *Port) dialerTLSError(address string, err error) error {
 		return &RefusedError{Code: NotLockfs, Address: address, Text: errNotLockfs.Error()}
 	case isRemoteAlert(err):
 		return p.certificateRefused(address, err)
-	case errors.Is(err, io.EOF) || isConnectionError(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
+	case errors.Is(err, context.DeadlineExceeded): // the TCP handshake, whose packets are small, has succeeded
+		return fmt.Errorf("connect to %s: TLS: %w (the daemon there is stalled, or an MTU is wrong)", address, err)
+	case errors.Is(err, io.EOF) || isConnectionError(err) || errors.Is(err, context.Canceled):
 		return fmt.Errorf("connect to %s: TLS: %w", address, err)
 	}
 	return &RefusedError{Code: Certificate, Address: address, Text: fmt.Sprintf("its certificate is not accepted (%v): it must have one of "+

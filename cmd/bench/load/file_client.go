@@ -266,6 +266,21 @@ func (v *fileValue) Write(p []byte) error {
 	return nil
 }
 
+// Reopened returns a handle that opens the file without O_SYNC for each Read.
+func (v *fileValue) Reopened() Value { return reopenedValue{v} }
+
+type reopenedValue struct{ *fileValue }
+
+func (v reopenedValue) Read(p []byte) (int, error) {
+	fd, errno := openFile(v.path, unix.O_RDONLY)
+	if errno != 0 {
+		return 0, fmt.Errorf("open %s: %w", v.name, errno)
+	}
+	defer closeFD(fd)
+	opened := fileValue{v.fileName, fd}
+	return opened.Read(p)
+}
+
 // Cached returns a handle that caches the value in memory.
 func (v *fileValue) Cached() Value { return &cachedValue{fileValue: v} }
 

@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // keyName returns the name of a worker's i-th key. All workers' keys are in the same directory.
@@ -20,7 +18,7 @@ func (t *workerRound) keyName(worker, i int) string {
 func prepareKeys(t *workerRound) (workloadSteps, error) {
 	newKey := t.client.Fresh
 	if f, ok := t.client.(*fileClient); ok && !f.flock {
-		if err := f.makeEphemeralDir(t.keyName(t.Worker, 0)); err != nil {
+		if err := f.makeKeyDir(t.keyName(t.Worker, 0)); err != nil {
 			return workloadSteps{}, err
 		}
 		newKey = f.ephemeralKey
@@ -64,27 +62,24 @@ func prepareKeys(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// makeEphemeralDir creates the parent directory of the given key and marks it ephemeral. It fails
-// if the daemon is too old to support the `create` alias option.
-func (f *fileClient) makeEphemeralDir(key string) error {
+// makeKeyDir creates the parent directory of the given key, and sets it up as the packages do.
+func (f *fileClient) makeKeyDir(key string) error {
 	n, err := f.pathOf(key)
 	if err != nil {
 		return err
 	}
 	dir := filepath.Dir(n.name)
-	if err := unix.Setxattr(dir, state.XattrEphemeral, []byte("1"), 0); err != nil {
-		return fmt.Errorf("make %s ephemeral: %w", dir, err)
+	fd, err := unix.Open(dir+"/.lock@nl,async,ephemeral=keys", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return fmt.Errorf("set up %s for keys: %w", dir, err)
 	}
-	if err := unix.Stat(n.name+createAlias, new(unix.Stat_t)); err != nil {
-		return fmt.Errorf("%s needs a daemon of version 0.7 or later: %w", createAlias, err)
-	}
-	return nil
+	return unix.Close(fd)
 }
 
-const createAlias = "@ex,create"
+const createAlias = "@ex,create,key"
 
 // ephemeralKey returns a lock whose file is created by Acquire and deleted on release. The file's
-// directory must have been prepared by makeEphemeralDir.
+// directory must have been prepared by makeKeyDir.
 func (f *fileClient) ephemeralKey(name string) (Lock, error) {
 	n, err := f.pathOf(name + createAlias)
 	return &ephemeralLock{openLock{fileName: n, flags: unix.O_RDONLY, fd: noFD}}, err

@@ -71,6 +71,22 @@ func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 	return t.readOrWrite(v), nil
 }
 
+// A reopenableValue is a Value that can be opened anew for each Read, which makes it linearizable.
+type reopenableValue interface{ Reopened() Value }
+
+// prepareOpeningReaders sets up a workload in which clients open, read and close a changing value.
+// A service without files does a linearizable read instead.
+func prepareOpeningReaders(t *workerRound) (workloadSteps, error) {
+	v, err := t.linearizableValue(t.Name)
+	if err != nil {
+		return workloadSteps{}, err
+	}
+	if file, ok := v.(reopenableValue); ok {
+		v = file.Reopened()
+	}
+	return t.readOrWrite(v), nil
+}
+
 const mixedReaders = 64
 
 // prepareMixed sets up a workload that measures how fast new locks are acquired while the service

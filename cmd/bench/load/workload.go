@@ -34,7 +34,7 @@ var Workloads = []Workload{
 		prepare: prepareReaders},
 	{Name: "W8", Description: "a lock bounces between two hosts", Clients: []int{2}, FixedClients: true, Default: true,
 		prepare: prepareContended},
-	{Name: "W9", Description: "clients on all hosts lock new keys in one ephemeral directory", Clients: []int{1, 64}, Default: true,
+	{Name: "W9", Description: "clients on all hosts lock new keys in one directory", Clients: []int{1, 64}, Default: true,
 		prepare: prepareKeys},
 	{Name: "flock", Description: "flock(LOCK_EX) and flock(LOCK_UN) of a lock cached on this host", Clients: []int{1, 8}, Beside: true,
 		Files: true, Default: true, prepare: prepareFlock},
@@ -47,6 +47,8 @@ var Workloads = []Workload{
 		prepare: prepareCachingReaders},
 	{Name: "sure", Description: "W7 with linearizable reads: the file is opened with O_SYNC", Clients: []int{1, 64}, HasWriter: true,
 		prepare: prepareLinearizableReaders},
+	{Name: "open", Description: "W7 with an open and a close for each read, as cat(1) does", Clients: []int{1, 64}, HasWriter: true,
+		prepare: prepareOpeningReaders},
 	{Name: "mixed", Description: "W6 alongside 64 clients doing linearizable reads", Clients: []int{1, 64}, LinearizableReaders: mixedReaders,
 		prepare: prepareMixed},
 }

@@ -2,6 +2,7 @@ package control
 
 import (
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -15,7 +16,7 @@ const NoResponseReason = "the cluster has not answered in time"
 
 // DescribeBlocker explains why a lock cannot be granted when the cause is a lock delay or an
 // unresponsive host. Either can block a lock that no process holds. It returns "" if neither
-// applies.
+// applies, and may block for a second.
 //
 // Set hasTimedOut if the caller's non-blocking request has just timed out. A timeout does not prove
 // that a host has failed, because the request may have lost a race with a healthy host.
@@ -34,7 +35,8 @@ func (m Mount) DescribeBlocker(path string, hasTimedOut bool) string {
 		}
 		text, _ := os.ReadFile(m.ControlPath("hosts", f.Value)) // may be missing in a container
 		if state := ParseLines(string(text)).Get("state"); state != "alive" && state != "" {
-			return describeUnresponsiveHost(f.Value)
+			// Gossip takes seconds to spread the news that a host has joined or returned.
+			return describeSilentHolder(path)
 		}
 	}
 	return ""
@@ -42,7 +44,7 @@ func (m Mount) DescribeBlocker(path string, hasTimedOut bool) string {
 
 // isInUse reports whether there is any sign of a lock on path. That is the case if the daemon
 // reports that an EX request would wait for another host or a lock delay, or if .lockfs/held lists
-// a lock at or below path.
+// a lock at or below path. The members below it do not count.
 func isInUse(path string) bool {
 	if computedAttribute(path, "obstacles") != "" {
 		return true
@@ -51,8 +53,8 @@ func isInUse(path string) bool {
 	if err != nil {
 		return false
 	}
-	held, _ := os.ReadDir(m.ControlPath("held", rel)) // may be missing in a container
-	return len(held) > 0
+	held, _ := m.Held(rel) // may be missing in a container
+	return slices.ContainsFunc(held, func(l Lock) bool { return !l.IsMember() || l.Path == "/"+rel })
 }
 
 // ProbeBlocker is like DescribeBlocker, but also checks that the hosts that have the lock cached
@@ -62,10 +64,7 @@ func (m Mount) ProbeBlocker(path string) string {
 	if obstacle := m.DescribeBlocker(path, false); obstacle != "" {
 		return obstacle
 	}
-	if host := computedAttribute(path, "silent"); host != "" {
-		return describeUnresponsiveHost(host)
-	}
-	return ""
+	return describeSilentHolder(path)
 }
 
 // FindSilentHost returns a host that does not respond, and has the lock on path or a place in its
@@ -83,7 +82,13 @@ func FenceRefusal(path string) string {
 	return reason
 }
 
-func describeUnresponsiveHost(name string) string {
+// describeSilentHolder contacts the hosts whose locks are in the way of path, and describes the first
+// that does not respond. It returns "" if all do.
+func describeSilentHolder(path string) string {
+	name := computedAttribute(path, "silent")
+	if name == "" {
+		return ""
+	}
 	return "the host " + output.Printable(name) + " holds it and does not answer; the lock is released when that host's session expires"
 }
 

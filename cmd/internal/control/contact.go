@@ -17,6 +17,20 @@ func (m Mount) DescribeLostContact() string {
 	return DescribeLostContact(status)
 }
 
+// DescribeStaleView says why the daemon's answers may be out of date, or returns "". Unlike
+// DescribeLostContact, it includes a host that has contact but no lease, and may still be catching up.
+func (m Mount) DescribeStaleView() string {
+	status, err := m.Status("status")
+	if err != nil {
+		return ""
+	}
+	text := DescribeLostContact(status)
+	if text == "" && status.Get("session") == "0" {
+		return "this host has no session with its cluster"
+	}
+	return text
+}
+
 // DescribeLostContact is like Mount.DescribeLostContact, for status fields that are already known.
 func DescribeLostContact(status Fields) string {
 	if status.Get("quarantined") != "" {

@@ -20,8 +20,7 @@ type JobList struct {
 func (m Mount) Jobs(op, path string) (list JobList, err error) {
 	text, err := os.ReadFile(m.ControlPath("jobs"))
 	if errors.Is(err, os.ErrNotExist) {
-		return list, &exit.Error{Op: op, Path: m.Point, What: "the daemon is too old to list jobs",
-			Do: "switch it to this version with lockfs reload, or ask on another host", Code: exit.Unavailable}
+		return list, exit.DaemonTooOld(op, m.Point)
 	} else if err != nil {
 		return list, exit.Of(op, m.Point, err)
 	}

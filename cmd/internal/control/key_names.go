@@ -2,41 +2,83 @@ package control
 
 import (
 	"errors"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/keyname"
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// KeyFile reports whether path is in an application's directory, but has a name that no key maps
-// to. The user has then probably typed the key itself, so KeyFile also returns that key's file.
+// This file decides what a name such as order:7, which no key maps to, means in an application's
+// directory. Whoever types it means the key, whose file is order%3A7.
+//
+// If the daemon checks the directory's names, nobody can lock order:7, so the commands use the key's
+// file. A file that already has the name may still be held, however. The commands can inspect and
+// release it, but refuse to lock either file.
+//
+// If the daemon does not check, flock(1) locks order:7, and so must we. The commands only name the
+// key's file.
+
+// KeyFile reports whether path has a name that no key maps to, although it is in an application's
+// directory or next to its key's file. The user has then probably typed the key itself, so KeyFile
+// also returns that key's file.
 func KeyFile(path string) (file string, isUnescaped bool) {
 	dir, name := filepath.Split(path)
-	escaped, err := client.KeyName(name)
-	needsEscaping := err == nil && escaped != name && name != ".lock" && name != ".queue"
-	if !needsEscaping || !lockfile.IsKeyDirectory(dir+".") || isEscapedKey(name) {
+	if !keyname.IsUnescaped(name) || IsAlias(path) {
 		return "", false
 	}
-	return dir + escaped, true
+	file = dir + keyname.Of(name)
+	if _, err := os.Lstat(file); err != nil && !lockfile.IsKeyDirectory(dir+".") && !lockfile.ChecksKeyNames(dir+".") {
+		return "", false
+	}
+	return file, true
+}
+
+// requiredKeyFile is like KeyFile, but only for a directory whose names the daemon checks.
+func requiredKeyFile(path string) (file string, isRequired bool) {
+	dir, _ := filepath.Split(path)
+	file, isUnescaped := KeyFile(path)
+	return file, isUnescaped && lockfile.ChecksKeyNames(dir+".")
+}
+
+// ResolveKey returns the key's file if path is missing, and the daemon would refuse its name.
+// Otherwise, it returns path.
+func ResolveKey(path string) string {
+	file, isRequired := requiredKeyFile(path)
+	if !isRequired {
+		return path
+	}
+	if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
+		return file
+	}
+	return path
+}
+
+// CheckKeyName returns an error if the daemon would refuse to lock a file because of its name. For a
+// result of ResolveKey, that means that the file is older than its directory's set-up.
+func CheckKeyName(op, path string) error {
+	file, isRequired := requiredKeyFile(path)
+	if !isRequired {
+		return nil
+	}
+	return &exit.Error{Op: op, Path: path, Code: exit.Refused,
+		What: "a file has this name, but the application's key has the file " + filepath.Base(file),
+		Do:   "once lockfs why shows that it is free, rename it to that, or remove it"}
 }
 
 // TenantDirectory is like KeyFile for a directory that no application uses, among some that one does.
 func TenantDirectory(path string) (dir string, isUnescaped bool) {
 	parent, name := filepath.Split(path)
-	escaped, err := client.KeyName(name)
-	if err != nil || escaped == name || isEscapedKey(name) || lockfile.IsKeyDirectory(path) {
+	if !keyname.IsUnescaped(name) || lockfile.IsKeyDirectory(path) {
 		return "", false
 	}
 	const maxSiblings = 16
 	siblings, _ := os.ReadDir(parent + ".") // without them, there is only no warning
 	for _, sibling := range siblings[:min(len(siblings), maxSiblings)] {
 		if sibling.IsDir() && lockfile.IsKeyDirectory(parent+sibling.Name()) {
-			return parent + escaped, true
+			return parent + keyname.Of(name), true
 		}
 	}
 	return "", false
@@ -52,14 +94,18 @@ func NoteKeyFile(op, path string) (file string, isUnescaped bool) {
 	return file, isUnescaped
 }
 
-// FindKey is like Find, but if path looks like an unescaped key, it says so, and returns the key's
-// file. A file that has the very name takes precedence, because `lockfs run` locks that one.
+// FindKey is like Find, but returns the key's file if path looks like an unescaped key. A file that
+// has the very name takes precedence. If the two names can be different locks, FindKey says so.
 func FindKey(op, path string) (Mount, string, error) {
 	m, rel, err := Find(op, path)
 	if err != nil {
 		return m, rel, err
 	}
-	if file, isUnescaped := NoteKeyFile(op, m.PathInMount(rel)); isUnescaped {
+	inMount := m.PathInMount(rel)
+	if file := ResolveKey(inMount); file != inMount {
+		return Find(op, file)
+	}
+	if file, isUnescaped := NoteKeyFile(op, inMount); isUnescaped {
 		if _, err := m.IsDir(rel); err != nil {
 			return Find(op, file)
 		}
@@ -78,17 +124,4 @@ func (m Mount) LookupError(op, path, rel string, err error) error {
 		}
 	}
 	return e
-}
-
-// isEscapedKey reports whether name looks like a result of client.KeyName.
-func isEscapedKey(name string) bool {
-	if regexp.MustCompile(`^[\w.%-]+~[0-9a-f]{64}$`).MatchString(name) { // a long key with its hash
-		return true
-	}
-	key, err := url.PathUnescape(name)
-	if err != nil {
-		return false
-	}
-	escaped, err := client.KeyName(key)
-	return err == nil && escaped == name
 }

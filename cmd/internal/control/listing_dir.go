@@ -89,8 +89,7 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 
 // readMany fetches the directory's locks in bulk with ioc.ReadEntries. The result maps each name in
 // the directory to the locks at or below that name. The daemon may omit some names. If a call
-// fails, for example because the daemon is too old, readMany returns the locks that it has read so
-// far.
+// fails, readMany returns the locks that it has read so far.
 func (d openListing) readMany() map[string][]Lock {
 	known := make(map[string][]Lock)
 	for next := uint32(0); ; {

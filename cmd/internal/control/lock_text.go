@@ -25,10 +25,16 @@ func (l Lock) State() string {
 // orphan.
 func (l Lock) IsOrphan() bool { return l.Fields.Get("orphan") != "" }
 
-// StateText is like State, but distinguishes the kinds of orphan lock: "hold", "kept" (a keyed
-// lock) and "orphan". State reports all of these as "held".
+// IsMember reports whether l stands for a registered member. That excludes locks on its own file,
+// but not on the directories above.
+func (l Lock) IsMember() bool { return l.Fields.Get("member") != "" }
+
+// StateText is like State, but distinguishes a "member", and the kinds of orphan lock: "hold",
+// "kept" (a keyed lock) and "orphan". State reports all of these as "held".
 func (l Lock) StateText() string {
 	switch {
+	case l.IsMember():
+		return "member"
 	case !l.IsOrphan():
 		return l.State()
 	case l.IsHold():

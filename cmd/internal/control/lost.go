@@ -2,6 +2,7 @@ package control
 
 import (
 	"fmt"
+	"strconv"
 
 	"golang.org/x/sys/unix"
 
@@ -36,7 +37,11 @@ func (m Mount) ProbeLoss(l *Lock) {
 	}
 	defer unix.Close(fd)
 	sequencer := fmt.Sprintf("lockfs1:%v:%s:%s", l.Mode, l.Fields.Get("token"), notice.AppendEscaped(nil, l.Path))
-	if answer, err := ioc.CheckSequencer(fd, sequencer); err == nil && answer.Verdict != ioc.Stands {
+	answer, err := ioc.CheckSequencer(fd, sequencer)
+	// A busy key is invalid from the start, and often has its next holder by the time we ask.
+	token, _ := strconv.ParseUint(l.Fields.Get("token"), 10, 64)
+	hasSuccessor := answer.Token > token
+	if err == nil && answer.Verdict != ioc.Stands && !hasSuccessor {
 		l.Fields = append(l.Fields, Field{"lost", "1"})
 	}
 }

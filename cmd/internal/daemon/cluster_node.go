@@ -81,7 +81,7 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 		cancel()
 		switch {
 		case err == nil:
-			return nil
+			return d.checkMemberVersions(ctx)
 		case ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded):
 			if d.node.Err() != nil {
 				err = clusterError(err, exit.Software)
@@ -96,4 +96,11 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 			fmt.Fprintln(d.streams.stdout, WaitingPrefix+o.String())
 		}
 	}
+}
+
+func (d *daemon) checkMemberVersions(ctx context.Context) error {
+	if err := d.node.CheckMemberVersions(ctx); err != nil {
+		return clusterError(err, exit.Refused)
+	}
+	return nil
 }

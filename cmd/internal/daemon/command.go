@@ -7,7 +7,7 @@ import (
 )
 
 // Version is the lockfs version that this binary reports.
-const Version = "0.12.0"
+const Version = "0.13.0"
 
 // Command returns `lockfs mount`.
 func Command() *cobra.Command {
@@ -27,6 +27,10 @@ VIEW selects how programs see the tree at a mount point. The default is the lock
   posix   only flock(2) and fcntl(2) take locks; for programs that do their own locking
   dlmfs   the interface of the kernel's ocfs2_dlmfs; for programs that use libo2dlm
 
+As root, the daemon first makes each mount point immutable, so that no program locks a local file
+there while the daemon is down. It moves empty files aside, and refuses a directory that contains
+data. The flag stays after the daemon stops; chattr -i removes it.
+
 Every flag can also be set in the environment (LOCKFS_DATA_DIR for --data-dir) or in the TOML file
 named by --config. Flags override the environment, which overrides the file.
 
@@ -41,6 +45,11 @@ Without --join, the daemon creates a single-host cluster that others can join. U
 --insecure. Without any of these, the daemon talks only to daemons run by the same user or by root.
 A stopped host remains a member until you remove it with lockfs leave.
 
+Two clusters would grant the same locks. A daemon without --join therefore refuses --reset if it
+has shared a cluster with other hosts, and stops if it started with an empty data directory and a
+cluster looks for a member at its address. A restored cluster does not start next to the one that
+its snapshot came from. To overrule these checks, pass --allow-second-cluster once.
+
 With --witness, the daemon only votes and stores the log, providing the third vote for a two-host
 cluster. It needs no MOUNTPOINT, root privileges or FUSE, and acts as leader only until another
 voter can take over.
@@ -48,11 +57,12 @@ voter can take over.
 Limits marked "cluster" apply to all hosts. A limit that you do not set keeps its current value; the
 defaults shown are for a new cluster.`,
 		Example: `  lockfs mount /locks
-  lockfs mount --data-dir /srv/lockfs /locks posix:/locks-posix dlmfs:/dlm
+  lockfs mount --data-dir /data/lockfs /locks posix:/locks-posix dlmfs:/dlm
   lockfs mount --config /etc/lockfs/lockfs.toml /locks`,
 		Annotations: map[string]string{"exit": `  0    stopped by a signal, umount or lockfs leave; everything is unmounted
   64   invalid flag, environment or configuration file
-  65   the cluster rejected or removed this host, or a newer version of lockfs wrote the log
+  65   the cluster rejected or removed this host, has hosts that are too old, or has a newer log;
+       or this host would be a second cluster
   66   a mount point, the data directory, the secret, a certificate or a key cannot be used
   69   the data directory, or the port for --bind, --gossip or --http, is in use
   70   internal error

@@ -20,8 +20,8 @@
 //	previous_mounts.go       whether the previous daemon's session can be closed early
 //	denied_keyed_locks.go    stopping keyed-lock holders if the cluster has lost their locks
 //	inherited_files.go       inherited descriptors that the daemon must close
-//	warnings.go              warnings about unprotected mount points and a full tree
-//	clock_slew.go            the warning about a clock that runs too fast or too slowly
+//	warnings.go              the warning about a full tree
+//	mount_points.go          keeping programs from locking local files in a bare mount point
 //	yama.go                  the warning about a kernel that hides processes' system calls
 //	streams.go               the log and standard output, whose readers may hang
 //	mount_propagation.go     whether programs outside a container see its mounts

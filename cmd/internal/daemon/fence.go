@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -29,6 +30,10 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.handoverSource.IsCommitted() },
 	})
 
+	if err := d.prepareDefaultFence(sessionTTL); err != nil {
+		return &exit.Error{Op: "mount", Path: "--default-fence", What: err.Error(), Code: exit.OS}
+	}
+
 	err := d.fence.CheckWatchdog(sessionTTL)
 	if err == nil {
 		return nil
@@ -38,6 +43,39 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 		e.Code = exit.Unavailable
 	}
 	return e
+}
+
+func (d *daemon) prepareDefaultFence(sessionTTL time.Duration) error {
+	if !d.o.Fence.IsDefaultOn || len(d.o.Mounts) == 0 {
+		return nil
+	}
+	if err := d.fence.EnableDefaultFence(sessionTTL); err != nil {
+		return err
+	}
+	if !d.isReloaded {
+		d.fence.InheritHolders()
+	}
+	return nil
+}
+
+// defaultFenceFields returns the fields of .lockfs/status that describe the default fence.
+func (d *daemon) defaultFenceFields() []fs.StatusField {
+	s := d.fence.DefaultStatus()
+	if !s.IsOn {
+		return []fs.StatusField{{Key: "default-fence", Value: "off"}}
+	}
+	facts := []fs.StatusField{{Key: "default-fence", Value: "on"}, {Key: "default-guard-pid", Value: strconv.Itoa(s.GuardPID)}}
+	var gaps []string
+	if s.Unreachable > 0 {
+		gaps = append(gaps, fmt.Sprintf("the daemon cannot see or signal the holders of %d locks, which would keep running after a loss", s.Unreachable))
+	}
+	if d.host.UnrecordedCount() > 0 {
+		gaps = append(gaps, "some holders were not recorded, because /dev/shm was full")
+	}
+	if gaps != nil {
+		facts = append(facts, fs.StatusField{Key: "default-fence-gap", Value: strings.Join(gaps, "; ")})
+	}
+	return facts
 }
 
 // findSessionTTL returns the shorter of --session-ttl and the TTL of the host's existing session.
@@ -73,6 +111,7 @@ func (d *daemon) fenceFields() []fs.StatusField {
 		{Key: "fence", Value: s.Capability}, {Key: "fence-holders", Value: strconv.Itoa(s.Holders)},
 		{Key: "fence-kills", Value: strconv.FormatUint(s.Kills, 10)}, {Key: "last-reset", Value: d.lastReset},
 	}
+	facts = append(facts, d.defaultFenceFields()...)
 
 	if s.Capability == "none" {
 		facts = append(facts, fs.StatusField{Key: "fence-obstacle", Value: s.Reason})

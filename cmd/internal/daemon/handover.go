@@ -49,7 +49,7 @@ func (d *daemon) describeForHandover() takeover.Daemon {
 			return d.mounts, true
 		},
 		IsOutsideService:  func(pid int) bool { return d.isService() && isInOtherCgroup(pid) },
-		AnnounceSuccessor: func(pid int, feedsWatchdog bool) { d.notifyManager(successorState(pid, feedsWatchdog)) },
+		AnnounceSuccessor: d.announceSuccessor,
 	}
 }
 

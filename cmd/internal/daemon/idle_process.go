@@ -75,7 +75,7 @@ func WaitIdle() error {
 	called := make(chan struct{})
 	go func() {
 		for !run.standBy() {
-			time.Sleep(retryInterval) // the daemon is still starting, or is an older version
+			time.Sleep(retryInterval) // the daemon is still starting
 		}
 		close(called)
 	}()

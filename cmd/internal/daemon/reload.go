@@ -123,7 +123,7 @@ func (d *daemon) startSuccessor() (text string, code int, err error) {
 		if err != nil {
 			text += ": " + err.Error()
 		}
-		text += "; see the daemon's log. To switch to a version without the reload command, restart the daemon"
+		text += "; see the daemon's log"
 	}
 	if code = next.ProcessState.ExitCode(); code <= 0 { // it was killed, or is not lockfs
 		code = exit.Unavailable
@@ -162,7 +162,7 @@ reload locates the daemon through its data directory.`,
   lockfs reload --config /etc/lockfs/lockfs.toml`,
 		Annotations: map[string]string{"exit": `  0    the new daemon is serving, or is starting in place of one that was waiting
   64   invalid command line, environment or configuration file
-  65   the new version cannot read the old one's data, or the cluster would reject its settings
+  65   the versions are too far apart, or the cluster would reject the new settings
   66   the program, the data directory, a certificate or a key cannot be used
   69   no daemon responds, a port is in use, or the new one could not take over
   75   a configured address is not on this machine, or a name does not resolve`},
@@ -202,8 +202,7 @@ func Reload(dir string) (string, error) {
 	}
 	if err != nil {
 		return "", &exit.Error{Op: "reload", Path: dir, What: err.Error(),
-			Do: "pass the daemon's --data-dir or --config; if another reload is in progress, " +
-				"try again; an older daemon must be restarted instead", Code: exit.Unavailable}
+			Do: "pass the daemon's --data-dir or --config; if another reload is in progress, try again", Code: exit.Unavailable}
 	}
 
 	defer c.Close()

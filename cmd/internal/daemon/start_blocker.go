@@ -48,6 +48,9 @@ func joinGoal(o *settings.Options) string {
 // findStartBlocker returns what this host is currently waiting for before it can serve its mounts.
 // The node must have been started.
 func (d *daemon) findStartBlocker() startBlocker {
+	if text := d.node.Probation(); text != "" {
+		return startBlocker{slog.LevelWarn, "because another cluster may be running", text, nil}
+	}
 	if text := d.node.WrongCluster(); text != "" {
 		return startBlocker{slog.LevelWarn, "because --join names another cluster", wrongClusterPrefix + text, nil}
 	}
@@ -77,6 +80,10 @@ func (d *daemon) findStartBlocker() startBlocker {
 	case id.Cluster != "" && status.Leader != "":
 		return startBlocker{slog.LevelInfo, "for missed log entries", "waiting for the leader to send the log entries that this host missed",
 			[]any{"leader", status.Leader, "name", id.Name}}
+	case id.Cluster != "" && found != "" && !d.seemsToLackVoters():
+		return startBlocker{slog.LevelWarn, "for the leader of the cluster", "no leader answers yet, although other hosts are running; " +
+			"if this lasts, check their logs, and that this host can connect to their --bind ports",
+			[]any{"cluster", id.Cluster, "name", id.Name, "address", status.Address, "missing", d.node.Contact().String(), "found", found}}
 	case id.Cluster != "":
 		return startBlocker{slog.LevelWarn, "for the leader of the cluster", "no leader answers: more than half of the cluster's voters must run and be " +
 			"connected; if they are permanently lost, save what this host has with lockfs snapshot save --data-dir " + d.o.DataDir +
@@ -89,6 +96,11 @@ func (d *daemon) findStartBlocker() startBlocker {
 	}
 	return startBlocker{slog.LevelInfo, "to join a cluster", "still waiting to join " + joinGoal(d.o),
 		[]any{"name", id.Name, "found", found, "data", d.o.DataDir}}
+}
+
+// seemsToLackVoters reports whether so many voters are known to be missing that there can be no leader.
+func (d *daemon) seemsToLackVoters() bool {
+	return len(d.node.Contact().Missing) > 0 && d.node.LacksQuorum()
 }
 
 // gossipKeyFlag returns the name of the flag that supplies the gossip key.

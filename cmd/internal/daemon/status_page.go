@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 	for _, h := range a.Node.Hosts() {
 		x, _ := v.Session(h.Session)
-		host := web.Host{Name: output.Printable(h.Name), Role: h.Role, State: string(h.State), Address: h.Address,
+		host := web.Host{Name: output.Printable(cmp.Or(h.Name, h.Address)), Role: h.Role, State: string(h.State), Address: h.Address,
 			Version: output.Printable(h.Version), Session: h.Session, Lease: leases[h.Session].Round(100 * time.Millisecond).Seconds(),
 			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), Fence: output.Printable(h.Fence), DiskFull: h.DiskFull, Reports: x.Reports}
 		host.SetDown(h.Transient)
@@ -52,11 +53,15 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 
 	mounts := a.Mounts
-	if !names {
+	p.IsOutdated = s.Session == 0 && p.NotReady != ""
+	if !names || p.IsOutdated {
 		mounts = nil // names are shown only through a public mount
 	}
+	filter = web.NormalizeFilter(filter, mounts)
 	p.Locks = web.PublicLocks(v, mounts, filter, p.Made)
 	p.Jobs, p.JobCounts = web.PublicJobs(v, mounts, filter, p.Made)
+	services, servicesView := a.Host.Services(nil)
+	p.Services, p.ServiceCounts = web.PublicServices(servicesView, services, mounts, filter)
 
 	if s.Leader != "" {
 		p.Health.Tolerance = new(a.Node.FailureTolerance())

@@ -49,6 +49,11 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 	}
 	closing.Wait()
 	errs = append(errs, results...)
+	if len(d.mounts) > 0 { // an earlier daemon's mount may have been in the way until now
+		for _, warning := range protectMountPoints(d.o, d.log) {
+			d.log.Warn(warning)
+		}
+	}
 
 	if d.host != nil {
 		limit := d.o.OpTimeout

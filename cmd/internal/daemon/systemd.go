@@ -30,15 +30,8 @@ func (d *daemon) notifyManager(state string) {
 	}
 }
 
-// successorState returns the notification that makes the given process the service's main process.
-// If that process runs a version that does not feed systemd's watchdog, the notification also
-// disables the watchdog.
-func successorState(pid int, feedsWatchdog bool) string {
-	if watchdogTimeout() > 0 && !feedsWatchdog {
-		return fmt.Sprintf("MAINPID=%d\nWATCHDOG_USEC=0", pid)
-	}
-	return fmt.Sprintf("MAINPID=%d", pid)
-}
+// announceSuccessor makes the given process the service's main process.
+func (d *daemon) announceSuccessor(pid int) { d.notifyManager(fmt.Sprintf("MAINPID=%d", pid)) }
 
 // watchdogTimeout returns the service's WatchdogSec, or 0 if it has none. It ignores WATCHDOG_PID,
 // which still names the first daemon process after a reload.
@@ -55,8 +48,7 @@ func watchdogTimeout() time.Duration {
 const statusInterval = 2 * time.Second
 
 // reportToManager keeps the systemd service's status up to date until the returned function is
-// called. It also feeds systemd's watchdog while the daemon is healthy. An earlier reload may have
-// disabled the watchdog (see successorState), so every keep-alive message also re-enables it.
+// called. It also feeds systemd's watchdog while the daemon is healthy.
 func (d *daemon) reportToManager() (stop func()) {
 	if !systemd.IsListening() {
 		return func() {}
@@ -73,7 +65,7 @@ func (d *daemon) reportToManager() (stop func()) {
 			if err := d.Healthy(); err != nil && timeout > 0 {
 				d.log.Error("the daemon is unhealthy; the service manager will kill it", "err", err)
 			} else if timeout > 0 && !d.handoverSource.IsCommitted() {
-				d.notifyManager(fmt.Sprintf("WATCHDOG=1\nWATCHDOG_USEC=%d", timeout.Microseconds()))
+				d.notifyManager("WATCHDOG=1")
 			}
 			select {
 			case <-tick:

@@ -27,7 +27,7 @@ import (
 //	         └ new daemon
 //
 // If the new daemon fails, the launcher passes its exit code on to the old daemon. All of this is
-// implemented on the new daemon's side, so it works with an old daemon of any version.
+// implemented on the new daemon's side.
 
 // launcherEnv is the environment variable that holds the PID of a new daemon's launcher. The
 // launcher is the short-lived parent process that starts the daemon during a reload under systemd.

@@ -62,7 +62,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.
 	}
 
 	var h takeover.Handover
-	if err := h.Receive(c, answer.Format); err != nil {
+	if err := h.Receive(c); err != nil {
 		return nil, 0, reloadFailedError("the running daemon aborted the reload: "+err.Error(), "see its log")
 	}
 	if h.Failed != "" {
@@ -123,7 +123,7 @@ func (d *daemon) noDaemonError(err error) error {
 		return &exit.Error{Op: "mount", Path: "--take-over", What: err.Error(), Code: exit.NoInput}
 	}
 	return reloadFailedError("no daemon that can hand its mounts over uses "+d.o.DataDir,
-		"start without --take-over; if a daemon is running there, try again after its reload, or stop it first if it is an older version")
+		"start without --take-over; if a daemon is running there, try again after its reload")
 }
 
 // requestHandover sends the handover request, loads the state and checks the new settings. The old
@@ -136,6 +136,12 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 	}
 	if err := c.Receive(&a); err != nil {
 		return a, nil, reloadFailedError("the running daemon is not responding: "+err.Error(), "see its log")
+	}
+	if cluster.IsTooOld(a.Version) {
+		what := fmt.Sprintf("version %s cannot take over from version %s", Version, a.Version)
+		_ = c.Send(takeover.Report{Failed: what}) // closing the connection has the same effect
+		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: what + "; " + stillRunningText,
+			Do: "upgrade to " + cluster.OldestVersion + " first", Code: exit.Refused}
 	}
 	if a.Refused != "" {
 		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: a.Refused, Do: a.Do, Code: exit.Refused, Err: a.Reason()}
@@ -165,7 +171,7 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Respons
 	if point := findUnsharedMount(d.o); point != "" && isInOtherMountNamespace(pid) {
 		return reloadFailedError(unsharedMount(point)+"; "+stillRunningText, shareMount)
 	}
-	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
+	running := cluster.RunningHost{ID: a.Host, Version: a.Version, Cluster: a.Cluster, Secrets: a.Secrets}
 	if err := cluster.CheckReload(ctx, d.clusterConfig, running, v); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
@@ -285,6 +291,7 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 	if err := d.setLimits(); err != nil {
 		d.reloadWarnings = append(d.reloadWarnings, err.Error()+"; reload again")
 	}
+	d.reloadWarnings = append(d.reloadWarnings, protectMountPoints(d.o, d.log)...)
 	return nil
 }
 

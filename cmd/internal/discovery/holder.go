@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"context"
 	"encoding/json"
 	"os"
 	"os/signal"
@@ -9,9 +8,9 @@ import (
 	"slices"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/fs/probe"
 )
 
 // holderName is the holder's argv[0], and its name in listings of processes and locks.
@@ -24,6 +23,7 @@ func IsHolder() bool { return os.Args[0] == holderName }
 // RunHolder obeys the orders on standard input until it ends.
 func RunHolder() error {
 	nameThreads()
+	probe.Require(probe.KeyOptions)
 
 	reporter := &reporter{encoder: json.NewEncoder(os.Stdout)}
 	go reporter.reportSignals(catchHolderSignals())
@@ -41,8 +41,7 @@ func RunHolder() error {
 		}
 	}()
 
-	h := holder{member: newMember(r, reporter.send), send: reporter.send, ttl: r.TTL}
-	h.obey(orders)
+	newMember(r, reporter.send).obey(orders)
 	return nil
 }
 
@@ -62,64 +61,6 @@ func catchHolderSignals() <-chan os.Signal {
 	signal.Notify(signals, slices.Concat(stopSignals, otherSignals)...)
 	signal.Ignore(syscall.SIGPIPE)
 	return signals
-}
-
-// A holder lists and unlists its member.
-type holder struct {
-	member *member
-	send   func(report)
-	ttl    time.Duration
-
-	stop func() // unlists the member; nil unless it should be listed
-}
-
-func (h *holder) obey(orders <-chan order) {
-	defer h.unlist()
-
-	// The lock's TTL is not enough if register is stopped, because we would take the lock again.
-	var expired <-chan time.Time
-	for {
-		select {
-		case <-expired:
-			h.unlist()
-		case o, isOpen := <-orders:
-			switch {
-			case !isOpen:
-				return
-			case o == orderList:
-				h.list()
-				if h.ttl != 0 {
-					expired = time.After(h.ttl)
-				}
-			case o == orderUnlist:
-				h.unlist()
-			case o == orderLeave:
-				h.unlist()
-				h.send(report{Kind: reportLeft})
-			}
-		}
-	}
-}
-
-func (h *holder) list() {
-	if h.stop != nil {
-		notify(h.member.renewals)
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { h.member.stayListed(ctx) })
-	h.stop = func() {
-		cancel()
-		running.Wait()
-	}
-}
-
-func (h *holder) unlist() {
-	if h.stop != nil {
-		h.stop()
-		h.stop = nil
-	}
 }
 
 // A reporter writes the holder's reports. It is safe for concurrent use.

@@ -30,7 +30,8 @@ const (
 type report struct {
 	Kind        reportKind
 	Problem     string
-	RefusalCode int // an exit code, if only the user can solve the problem
+	IsOutage    bool // a member that was listed may still be
+	RefusalCode int  // an exit code, if only the user can solve the problem
 }
 
 type reportKind string
@@ -53,7 +54,7 @@ type holderLink struct {
 
 	registration registration
 	orders       chan order // the latest order, until it is passed on
-	lastOrder    order      // for the next holder; only run's goroutine uses it
+	lastOrder    order      // for the next holder, or empty; only run's goroutine uses it
 }
 
 func startHolder(r registration) *holderLink {
@@ -63,7 +64,6 @@ func startHolder(r registration) *holderLink {
 		signalled:    make(chan struct{}, 1),
 		registration: r,
 		orders:       make(chan order, 1),
-		lastOrder:    orderUnlist,
 	}
 	go l.run()
 	return l
@@ -108,7 +108,9 @@ func (l *holderLink) runHolder() error {
 	encoder := json.NewEncoder(stdin)
 	_ = encoder.Encode(l.registration)
 	for {
-		_ = encoder.Encode(l.lastOrder)
+		if l.lastOrder != "" {
+			_ = encoder.Encode(l.lastOrder)
+		}
 		select {
 		case l.lastOrder = <-l.orders:
 		case <-hasDied:

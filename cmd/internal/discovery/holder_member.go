@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
@@ -13,139 +12,150 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/keyname"
 )
 
-const (
-	// retryPause and refusalPause are the times between a failure and the next attempt to register.
-	retryPause   = 200 * time.Millisecond
-	refusalPause = 5 * time.Second
-	// explainInterval is how often a member that is not listed looks for the reason.
-	explainInterval = time.Second
-	// lossPollInterval is how often a lock is checked once its lease has come close to expiring.
-	lossPollInterval = 250 * time.Millisecond
-)
-
-// A member registers as an application does: it leads its own name, and sets the value.
+// A member registers as an application does, with register's orders in place of a check.
 type member struct {
-	dir      string
-	key      string
-	value    []byte
-	ttl      time.Duration
-	send     func(report)
-	renewals chan struct{} // has a value after a check has passed
+	dir   string
+	key   string
+	value []byte
+	ttl   time.Duration // 0 without a check
+	send  func(report)
 
-	isListed atomic.Bool
+	isHealthy atomic.Bool
+	isTooOld  chan struct{} // has a value after the cluster has turned out to have no members
+
+	// At most one of these is set.
+	registration *client.Registration
+	lock         *memberLock
 }
 
 func newMember(r registration, send func(report)) *member {
 	dir, name := filepath.Split(string(r.Path))
-	return &member{dir: dir + ".", key: keyOf(name), value: r.Value, ttl: r.TTL, send: send, renewals: make(chan struct{}, 1)}
+	return &member{dir: dir + ".", key: keyOf(name), value: r.Value, ttl: r.TTL, send: send, isTooOld: make(chan struct{}, 1)}
 }
 
 // keyOf accepts both a key and the name of its file, as the other commands do.
 func keyOf(name string) string {
-	if key, err := url.PathUnescape(name); err == nil {
-		if fileName, err := client.KeyName(key); err == nil && fileName == name {
-			return key
-		}
+	if key, isKey := keyname.Key(name); isKey {
+		return key
 	}
 	return name
 }
 
-// stayListed registers, and does so again after any failure, until ctx is done.
-func (m *member) stayListed(ctx context.Context) {
+func (m *member) obey(orders <-chan order) {
+	defer m.leave()
+	// The member's TTL is not enough if register is stopped, because we would keep renewing it.
+	var expired <-chan time.Time
 	for {
-		err := m.lead(ctx)
-		if ctx.Err() != nil {
-			return
+		var termEnded <-chan struct{}
+		if m.lock != nil {
+			termEnded = m.lock.termEnded
 		}
-		problem := m.describe(err)
-		m.send(problem)
 
-		wait := retryPause
-		if problem.RefusalCode != 0 {
-			wait = refusalPause
-		}
-		if !pause(ctx, wait) {
-			return
-		}
-	}
-}
-
-// lead continues through outages, and returns any other error.
-func (m *member) lead(ctx context.Context) error {
-	locks, err := client.OpenLocks(m.dir, client.LocksOptions{Lazy: true})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go m.explainWaits(ctx, locks)
-	return locks.LeadWithTTL(ctx, m.key, m.ttl, func(term context.Context, lock *client.KeyLock) error {
-		return m.hold(ctx, term.Done(), lock)
-	})
-}
-
-// hold sets the value, and keeps the lock until it is lost or ctx is done.
-//
-// A leader steps down when it is warned, which is seconds before its lease expires. A member has no
-// successor to make way for, so it stays listed in case the lease is renewed after all.
-func (m *member) hold(ctx context.Context, warning <-chan struct{}, lock *client.KeyLock) error {
-	if err := lock.SetValue(m.value); err != nil {
-		return err
-	}
-	m.isListed.Store(true)
-	defer m.isListed.Store(false)
-	m.send(report{Kind: reportListed})
-
-	var poll <-chan time.Time
-	for {
 		select {
-		case <-m.renewals:
-			_ = lock.Renew(ctx, 0) // if this keeps failing, the TTL expires and the lock is lost
-		case <-warning:
-			warning = nil
-			poll = time.Tick(lossPollInterval)
-		case <-poll:
-		case <-ctx.Done():
+		case <-expired:
+			m.isHealthy.Store(false)
+		case <-m.isTooOld:
+			m.leave()
+			m.lock = newMemberLock(m)
+		case <-termEnded: // the format level may have been raised meanwhile
+			m.leave()
+		case o, isOpen := <-orders:
+			if !isOpen {
+				return
+			}
+			m.isHealthy.Store(o == orderList)
+			if o == orderLeave {
+				m.leave()
+				m.send(report{Kind: reportLeft})
+				for range orders { // exiting would look like a crash
+				}
+				return
+			}
+			if o == orderList && m.ttl != 0 {
+				expired = time.After(m.ttl)
+			}
 		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err := lock.Err(); err != nil {
-			m.send(m.describe(err))
-			return err
-		}
+		m.applyHealth()
 	}
 }
 
-// explainWaits reports why the member is not listed, because LeadWithTTL waits in silence.
-func (m *member) explainWaits(ctx context.Context, locks *client.Locks) {
-	for pause(ctx, explainInterval) {
-		if m.isListed.Load() {
-			continue
-		}
-		err := m.findObstacle(ctx, locks)
-		if err != nil && ctx.Err() == nil && !m.isListed.Load() {
-			m.send(m.describe(err))
-		}
+func (m *member) applyHealth() {
+	switch {
+	case m.lock != nil && m.isHealthy.Load():
+		m.lock.list()
+	case m.lock != nil:
+		m.lock.unlist()
+	case m.registration != nil:
+		m.registration.Recheck()
+	default:
+		m.register()
 	}
 }
 
+func (m *member) register() {
+	locks, err := client.OpenLocks(m.dir, client.LocksOptions{Lazy: true})
+	if err == nil {
+		options := client.RegisterOptions{TTL: m.ttl, Check: m.check, Notify: func(err error) { m.noteResult(locks, err) }}
+		if m.ttl == 0 {
+			options.TTL = -1
+		}
+		m.registration, err = locks.Register(m.key, m.value, options)
+	}
+	if err != nil {
+		m.send(m.describe(err))
+	}
+}
+
+func (m *member) check(context.Context) error {
+	if !m.isHealthy.Load() {
+		return errors.New("register has no passed check")
+	}
+	return nil
+}
+
+func (m *member) noteResult(locks *client.Locks, err error) {
+	switch {
+	case err == nil:
+		m.send(report{Kind: reportListed})
+	case errors.Is(err, client.ErrUnhealthy): // register has said why
+	case errors.Is(err, client.ErrOldDaemon):
+		notify(m.isTooOld)
+	case errors.Is(err, client.ErrBusy):
+		m.send(m.describe(m.findObstacle(context.Background(), locks)))
+	case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(m.dir), errOtherView):
+		m.send(m.describe(errOtherView))
+	default:
+		problem := m.describe(err)
+		problem.IsOutage = isOutage(err)
+		m.send(problem)
+	}
+}
+
+// findObstacle says who has the member's name.
 func (m *member) findObstacle(ctx context.Context, locks *client.Locks) error {
-	if err := checkMount(m.dir); err != nil {
-		return err
-	}
 	status, err := locks.Status(ctx, m.key)
-	if err != nil || status.Waiters == 0 {
-		return nil // the request is under way, or will report its own error
-	}
-	if len(status.Holders) == 0 {
-		return errors.New("its request is waiting, probably behind one for the whole directory, such as that of lockfs commit; see lockfs why")
+	if err != nil || len(status.Holders) == 0 {
+		return errors.New("the name is locked; waiting for it")
 	}
 	holder := status.Holders[0]
 	return fmt.Errorf("the name is taken by %s:%d (%s); waiting for it", holder.Host, holder.PID, holder.Command)
 }
+
+func (m *member) leave() {
+	if m.registration != nil {
+		m.registration.Close()
+		m.registration = nil
+	}
+	if m.lock != nil {
+		m.lock.unlist()
+		m.lock = nil
+	}
+}
+
+var errStoredValue = errors.New("the name has a stored value, which registering would erase; give the members a directory of their own")
 
 // describe returns the report for an error.
 func (m *member) describe(err error) report {
@@ -159,6 +169,16 @@ func (m *member) describe(err error) report {
 		return problem(describeOutage(err)+"; waiting", 0)
 	case errors.Is(err, errOtherView):
 		return problem(otherViewError("", "").Error(), exit.Unavailable)
+	case errors.Is(err, client.ErrOldDaemon):
+		return problem("the daemon is older than this program; reload it", 0)
+	case isAny(err, errStoredValue, fs.ErrExist) && !errors.Is(err, syscall.ENOTEMPTY):
+		return problem(errStoredValue.Error(), exit.Refused)
+	case errors.Is(err, syscall.EISDIR):
+		return problem("it is a directory; add the member's NAME to the path", exit.NoInput)
+	case errors.Is(err, fs.ErrInvalid):
+		return problem(causeOf(err).Error(), exit.Refused)
+	case errors.Is(err, syscall.EPERM): // below format level 6, as is the next
+		return problem("only the directory's owner can make it ephemeral; chown it", exit.Refused)
 	case errors.Is(err, syscall.ENOTEMPTY):
 		return problem("the directory is meant for other files, so it cannot be made ephemeral; give the members a directory of their own", exit.Refused)
 	case errors.Is(err, fs.ErrPermission):

@@ -11,9 +11,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/fs/probe"
 )
 
-// errOtherView means that a path is in a mount that has no aliases. Unlike a missing mount, which
+// errOtherView means that a path is in a mount with another view. Unlike a missing mount, which
 // may be a daemon that has yet to start, that is always the user's mistake.
 var errOtherView = errors.New("its mount does not have the lock view")
 
@@ -34,7 +35,7 @@ func checkMount(path string) error {
 	}
 
 	// The second check rules out that the daemon has just unmounted.
-	_, err := os.Stat(filepath.Join(dir, ".lock@nl"))
+	_, err := os.Stat(filepath.Join(dir, ".lock"+string(probe.KeyOptions)))
 	if errors.Is(err, fs.ErrNotExist) && lockfile.CheckMounted(dir) == nil {
 		return errOtherView
 	}

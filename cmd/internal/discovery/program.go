@@ -4,13 +4,24 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
-	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 )
+
+// The kernel gives a process's orphans and signals to its main thread, even if that is waiting for a
+// frozen daemon and so cannot handle them. We reserve that thread for supervise.ReapOrphansDuring. Only
+// an init function is sure to run on it.
+func init() {
+	if len(os.Args) > 1 && (os.Args[1] == "register" || os.Args[1] == "watch") {
+		runtime.LockOSThread()
+	}
+}
 
 // splitArguments checks that the named arguments, and no others, precede "--". It returns the
 // command that follows, or nil if there is no "--".
@@ -53,39 +64,14 @@ func findProgram(op string, argv []string) (*program, error) {
 	return &program{op: op, binary: binary, argv: argv}, nil
 }
 
-// A child is a program that has been started.
-type child struct {
-	process *os.Process
-	exited  chan int // receives the exit code, or 128+N after signal N
-}
-
-// start runs the program in our process group, with our standard output and standard error. Like
-// `lockfs run`, it passes a script without a #! line to /bin/sh.
-func (p *program) start(stdin *os.File) (*child, error) {
-	attributes := &os.ProcAttr{Files: []*os.File{stdin, os.Stdout, os.Stderr}}
-	process, err := os.StartProcess(p.binary, p.argv, attributes)
-	if errors.Is(err, syscall.ENOEXEC) {
-		process, err = os.StartProcess("/bin/sh", append([]string{"/bin/sh", p.binary}, p.argv[1:]...), attributes)
-	}
+// start runs the program in our process group, with our standard output and standard error. If its
+// processes must be terminated, they get grace between SIGTERM and SIGKILL.
+func (p *program) start(stdin *os.File, grace time.Duration) (*supervise.Child, error) {
+	child, err := supervise.Start(supervise.Command{
+		Binary: p.binary, Argv: p.argv, Stdin: stdin, Stdout: os.Stdout, Stderr: os.Stderr, SharesGroup: true, Grace: grace,
+	})
 	if err != nil {
-		return nil, &exit.Error{Op: p.op, Path: p.argv[0], What: "cannot be executed: " + causeOf(err).Error(), Code: exit.Unavailable}
+		return nil, &exit.Error{Op: p.op, Path: p.argv[0], What: "cannot be executed: " + err.Error(), Code: exit.Unavailable}
 	}
-
-	c := &child{process: process, exited: make(chan int, 1)}
-	go func() { c.exited <- awaitExitCode(process) }()
-	return c, nil
+	return child, nil
 }
-
-func awaitExitCode(process *os.Process) int {
-	state, err := process.Wait()
-	if err != nil {
-		return exit.OS
-	}
-	if status := state.Sys().(syscall.WaitStatus); status.Signaled() {
-		return 128 + int(status.Signal())
-	}
-	return state.ExitCode()
-}
-
-// signal ignores errors, because the child may have exited.
-func (c *child) signal(sig os.Signal) { _ = c.process.Signal(sig) }

@@ -5,12 +5,12 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 )
 
 const (
@@ -18,6 +18,8 @@ const (
 	leaveTimeout = 2 * time.Second
 	// witnessTimeout is how long the holder may take to report a signal that it has also received.
 	witnessTimeout = 200 * time.Millisecond
+	// serverGrace lets a server finish its requests after a signal has killed the script that started it.
+	serverGrace = 90 * time.Second
 )
 
 var (
@@ -32,30 +34,35 @@ type registrar struct {
 	registration registration
 	check        *healthCheck // nil without --check
 	program      *program     // nil without a command
+	stopDelay    time.Duration
 
-	child      *child
+	child      *supervise.Child
 	holder     *holderLink
 	status     *statusPrinter
 	stopCheck  func()
 	wasListed  bool
 	isStopping bool
+
+	delayedSignal syscall.Signal   // the first stop signal, until stopDelay has passed
+	delayEnd      <-chan time.Time // nil unless there is a delayedSignal
 }
 
 // run returns when the command has exited or, without one, after a signal or a refusal.
 func (r *registrar) run() error {
 	signals := make(chan os.Signal, 16)
 	catchSignals(signals, slices.Concat(stopSignals, otherSignals))
-	// A closed standard error must not kill us. The command would inherit an ignored signal.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	supervise.SurviveBrokenPipes()
 
+	var ended <-chan struct{}
 	var exited <-chan int
 	if r.program != nil {
 		var err error
-		if r.child, err = r.program.start(os.Stdin); err != nil {
+		if r.child, err = r.program.start(os.Stdin, serverGrace); err != nil {
 			return err
 		}
-		exited = r.child.exited
+		ended, exited = r.child.Ended, r.child.Exited
 	}
+	_ = os.Unsetenv(supervise.ListenPIDVariable) // the sockets are not for the checks
 
 	r.status = startStatusPrinter(string(r.registration.Path))
 	r.holder = startHolder(r.registration)
@@ -64,8 +71,13 @@ func (r *registrar) run() error {
 
 	for {
 		select {
+		case <-ended: // its other processes may take a while to follow
+			ended = nil
+			r.leave()
 		case code := <-exited:
 			return exit.Status(code)
+		case <-r.delayEnd:
+			r.forwardDelayedSignal()
 		case sig := <-signals:
 			if r.child != nil {
 				r.forward(sig)
@@ -96,26 +108,25 @@ func catchSignals(channel chan<- os.Signal, signals []os.Signal) {
 func (r *registrar) startCheck() <-chan error {
 	results := make(chan error)
 	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	r.stopCheck = func() {
-		cancel()
-		running.Wait()
-	}
+	r.stopCheck = cancel
 	if r.check == nil {
 		r.holder.send(orderList)
 	} else {
-		running.Go(func() { r.check.repeat(ctx, results) })
+		go r.check.repeat(ctx, results)
 	}
 	return results
 }
 
 func (r *registrar) handleCheck(err error) {
+	if r.isStopping {
+		return
+	}
 	if err == nil {
 		r.holder.send(orderList)
 		return
 	}
 	r.holder.send(orderUnlist)
-	r.status.noteProblem(checkProblem, err.Error())
+	r.status.noteProblem(checkProblem, "not listed: "+err.Error())
 }
 
 // handleReport returns an error if register should give up. It does so only if it has no command to
@@ -128,20 +139,39 @@ func (r *registrar) handleReport(report report) error {
 		r.status.noteListed()
 	case report.RefusalCode != 0 && r.child == nil && !r.wasListed:
 		return &exit.Error{Op: "register", Path: string(r.registration.Path), What: report.Problem, Code: report.RefusalCode}
+	case report.IsOutage && r.wasListed:
+		r.status.noteProblem(report.Problem, "cannot renew: "+report.Problem)
 	default:
-		r.status.noteProblem(report.Problem, report.Problem)
+		r.status.noteProblem(report.Problem, "not listed: "+report.Problem)
 	}
 	return nil
 }
 
-// forward passes a signal on to the command, after leaving the list if the signal asks it to stop.
+// forward passes a signal on to the command. Before the first that asks it to stop, the member leaves
+// the list, and the followers get stopDelay to notice. A second one ends that wait.
 func (r *registrar) forward(sig os.Signal) {
-	if slices.Contains(stopSignals, sig) {
+	isStop := slices.Contains(stopSignals, sig)
+	shouldDelay := isStop && !r.isStopping
+	if isStop {
 		r.leave()
 	}
-	if !r.hasReachedCommand(sig) {
-		r.child.signal(sig)
+	switch {
+	case r.hasReachedCommand(sig):
+		r.child.NoteGroupSignal(sig.(syscall.Signal))
+	case shouldDelay && r.wasListed:
+		r.delayedSignal = sig.(syscall.Signal)
+		r.delayEnd = time.After(r.stopDelay)
+	case isStop && r.delayEnd != nil:
+		r.delayedSignal = sig.(syscall.Signal)
+		r.forwardDelayedSignal()
+	default:
+		r.child.Signal(sig.(syscall.Signal))
 	}
+}
+
+func (r *registrar) forwardDelayedSignal() {
+	r.delayEnd = nil
+	r.child.Signal(r.delayedSignal)
 }
 
 // hasReachedCommand reports whether a signal went to our whole process group, as Ctrl-C does. Many
@@ -151,7 +181,7 @@ func (r *registrar) hasReachedCommand(sig os.Signal) bool {
 	if !slices.Contains(keyboardSignals, sig) {
 		return false
 	}
-	if group, err := syscall.Getpgid(r.child.process.Pid); err != nil || group != syscall.Getpgrp() {
+	if group, err := syscall.Getpgid(r.child.PID); err != nil || group != syscall.Getpgrp() {
 		return false
 	}
 	select {
@@ -174,7 +204,8 @@ func (r *registrar) leave() {
 	timeout := time.After(leaveTimeout)
 	for {
 		select {
-		case <-r.holder.reports: // the holder's answer may be queued behind these
+		case report := <-r.holder.reports: // the holder's answer may be queued behind these
+			r.wasListed = r.wasListed || report.Kind == reportListed
 		case <-r.holder.hasLeft:
 			return
 		case <-timeout:
@@ -207,7 +238,7 @@ func startStatusPrinter(path string) *statusPrinter {
 func (p *statusPrinter) noteProblem(topic, problem string) {
 	if topic != p.topic {
 		p.topic = topic
-		p.print("not listed: " + problem)
+		p.print(problem)
 	}
 }
 

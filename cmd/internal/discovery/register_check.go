@@ -2,12 +2,13 @@ package discovery
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os/exec"
+	"io"
+	"os"
 	"strings"
-	"syscall"
 	"time"
+
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 )
 
 const (
@@ -23,26 +24,35 @@ const (
 //
 // A check starts a quarter of the TTL after the previous one has started, or when that has ended,
 // and may take half the TTL. A server that fails just after one check has looked at it is therefore
-// found out within the TTL, and so two successes are less than a TTL apart.
+// found out within the TTL, and so two results are less than a TTL apart.
 type healthCheck struct {
-	script string
-	ttl    time.Duration
+	script      string
+	ttl         time.Duration
+	maxFailures int // this many in a row make a healthy member unhealthy
 }
 
-// repeat sends the result of each check, until ctx is done.
+// repeat sends nil after each check while the member is healthy, and otherwise the check's error,
+// until ctx is done.
 func (c *healthCheck) repeat(ctx context.Context, results chan<- error) {
+	failureCount := c.maxFailures // a server is unhealthy until its first success
 	for {
 		start := time.Now()
+		interval := c.ttl / 4
 		err := c.run(ctx)
+		if err == nil {
+			failureCount = 0
+		} else {
+			failureCount++
+			interval = min(interval, maxRecoveryInterval)
+		}
+		if failureCount < c.maxFailures {
+			err = nil
+		}
+
 		select {
 		case results <- err:
 		case <-ctx.Done():
 			return
-		}
-
-		interval := c.ttl / 4
-		if err != nil {
-			interval = min(interval, maxRecoveryInterval)
 		}
 		if !pause(ctx, interval-time.Since(start)) {
 			return
@@ -53,39 +63,57 @@ func (c *healthCheck) repeat(ctx context.Context, results chan<- error) {
 // run runs the check once. It does not wait for a check that it has killed, because one that is
 // blocked on a hung file system cannot exit.
 func (c *healthCheck) run(ctx context.Context) error {
-	var stderr outputHead
-	cmd := exec.Command("/bin/sh", "-c", c.script)
-	cmd.Stderr = &stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.WaitDelay = outputDelay
-	if err := cmd.Start(); err != nil {
+	child, stderr, err := c.start()
+	if err != nil {
 		return fmt.Errorf("the check cannot be started: %w", err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	defer stderr.Close()
+	output := make(chan string, 1)
+	go func() { output <- readHead(stderr) }()
 
-	timeout := c.ttl / 2
 	select {
-	case err := <-ended:
-		if err == nil || errors.Is(err, exec.ErrWaitDelay) {
+	case code := <-child.Exited:
+		if code == 0 {
 			return nil
 		}
-		if text := strings.TrimSpace(string(stderr)); text != "" {
-			return fmt.Errorf("the check failed (%w): %s", err, text)
+		_ = stderr.SetReadDeadline(time.Now().Add(outputDelay)) // a pipe supports deadlines
+		if text := <-output; text != "" {
+			return fmt.Errorf("the check failed (exit status %d): %s", code, text)
 		}
-		return fmt.Errorf("the check failed (%w)", err)
-	case <-time.After(timeout):
+		return fmt.Errorf("the check failed (exit status %d)", code)
+	case <-time.After(c.ttl / 2):
 	case <-ctx.Done():
 	}
-	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have just exited
-	return fmt.Errorf("the check did not finish within %v", timeout)
+	child.Terminate()
+	return fmt.Errorf("the check did not finish within %v", c.ttl/2)
 }
 
-// An outputHead keeps the first maxCheckOutput bytes that are written to it.
-type outputHead []byte
+// start also returns the pipe with the check's standard error.
+func (c *healthCheck) start() (_ *supervise.Child, stderr *os.File, _ error) {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer null.Close()
+	stderr, writer, err := os.Pipe()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer writer.Close()
 
-func (h *outputHead) Write(data []byte) (int, error) {
-	room := maxCheckOutput - len(*h)
-	*h = append(*h, data[:min(len(data), room)]...)
-	return len(data), nil
+	child, err := supervise.Start(supervise.Command{
+		Binary: "/bin/sh", Argv: []string{"/bin/sh", "-c", c.script}, Stdin: null, Stdout: null, Stderr: writer,
+	})
+	if err != nil {
+		stderr.Close()
+		return nil, nil, err
+	}
+	return child, stderr, nil
+}
+
+// readHead reads to the end or the first error, and returns the first maxCheckOutput bytes.
+func readHead(r io.Reader) string {
+	head, _ := io.ReadAll(io.LimitReader(r, maxCheckOutput))
+	_, _ = io.Copy(io.Discard, r)
+	return strings.TrimSpace(string(head))
 }

@@ -6,11 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
@@ -24,38 +20,46 @@ const (
 
 // A watcher is the main loop of `lockfs watch`. It delivers one state at a time.
 type watcher struct {
-	path    string
-	stderr  io.Writer
-	format  func(state) []byte
-	deliver func(ctx context.Context, text []byte) error // retried after a commandError
+	path       string
+	stderr     io.Writer
+	format     func(state) []byte
+	deliver    func(ctx context.Context, text []byte) error // retried after a commandError
+	hasCommand bool
+	isOnce     bool
+	interval   time.Duration // the least time between the starts of two deliveries
 
-	isInOutage   bool
-	hasDelivered bool
-	delivered    []byte
-	rerunPause   time.Duration // 0 unless the last delivery has failed
+	isInOutage       bool
+	hasExisted       bool // the path was there in some state
+	hasSaidIsMissing bool
+	hasDelivered     bool
+	delivered        []byte
+	deliveredAt      time.Time     // when the last delivery began
+	rerunPause       time.Duration // 0 unless the last delivery has failed
 }
 
 // A commandError describes a failure of the user's command.
-type commandError string
+type commandError struct {
+	text string
+	code int // for watch --once
+}
 
-func (e commandError) Error() string { return string(e) }
+func (e commandError) Error() string { return e.text }
 
 // run returns nil once ctx is done, or else the error that has ended the watch.
 func (w *watcher) run(ctx context.Context, updates <-chan update) error {
-	isFirstState := true
 	var current update
-	var rerun <-chan time.Time
+	var due <-chan time.Time
 	for {
 		select {
 		case current = <-updates:
-		case <-rerun:
+		case <-due:
 		case <-ctx.Done():
 		}
-		rerun = nil
+		due = nil
 
 		switch {
 		case ctx.Err() != nil:
-			return nil
+			return w.resultOfStop()
 		case current.failure != nil:
 			return current.failure
 		case current.outage != nil:
@@ -63,10 +67,16 @@ func (w *watcher) run(ctx context.Context, updates <-chan update) error {
 			continue
 		}
 		w.noteContact()
-		if isFirstState && current.state.isMissing {
-			w.say("it does not exist, so it counts as empty until it is created")
+		if w.isOnce {
+			return w.deliverOnce(ctx, current.state)
 		}
-		isFirstState = false
+		if !w.admit(current.state) {
+			continue
+		}
+		if rest := w.interval - time.Since(w.deliveredAt); rest > 0 && w.rerunPause == 0 {
+			due = time.After(rest)
+			continue
+		}
 
 		err := w.deliverIfNew(ctx, w.format(current.state))
 		if ctx.Err() != nil {
@@ -75,11 +85,51 @@ func (w *watcher) run(ctx context.Context, updates <-chan update) error {
 		if failure, ok := errors.AsType[commandError](err); ok {
 			w.rerunPause = min(max(2*w.rerunPause, firstRerunPause), maxRerunPause)
 			w.say("%s; running it again in %v", failure, w.rerunPause)
-			rerun = time.After(w.rerunPause)
+			due = time.After(w.rerunPause)
 		} else if err != nil {
 			return err
 		}
 	}
+}
+
+// resultOfStop keeps a script from taking an interrupted watch --once for a success.
+func (w *watcher) resultOfStop() error {
+	if !w.isOnce {
+		return nil
+	}
+	return &exit.Error{Op: "watch", Path: w.path, What: "stopped by a signal", Code: exitNotDelivered}
+}
+
+// admit reports whether a state may be delivered. A command never gets the empty state of a path that
+// has not existed yet, or a typo would wipe its configuration.
+func (w *watcher) admit(s state) bool {
+	w.hasExisted = w.hasExisted || !s.isMissing
+	if w.hasExisted {
+		return true
+	}
+	if !w.hasSaidIsMissing {
+		w.hasSaidIsMissing = true
+		if w.hasCommand {
+			w.say("it does not exist; the command runs once there is something to list")
+		} else {
+			w.say("it does not exist, so it counts as empty until it is created")
+		}
+	}
+	return !w.hasCommand
+}
+
+func (w *watcher) deliverOnce(ctx context.Context, s state) error {
+	if s.isMissing {
+		return &exit.Error{Op: "watch", Path: w.path, What: "it does not exist", Code: exit.NoInput}
+	}
+	err := w.deliver(ctx, w.format(s))
+	if ctx.Err() != nil {
+		return w.resultOfStop()
+	}
+	if failure, ok := errors.AsType[commandError](err); ok {
+		return &exit.Error{Op: "watch", Path: w.path, What: failure.text, Code: failure.code}
+	}
+	return err
 }
 
 // deliverIfNew skips a text that was the last to be delivered, unless a command has failed since.
@@ -89,6 +139,7 @@ func (w *watcher) deliverIfNew(ctx context.Context, text []byte) error {
 		return nil
 	}
 	w.hasDelivered = false
+	w.deliveredAt = time.Now()
 	if err := w.deliver(ctx, text); err != nil {
 		return err
 	}
@@ -114,56 +165,4 @@ func (w *watcher) noteContact() {
 
 func (w *watcher) say(format string, args ...any) {
 	output.Linef(w.stderr, "lockfs: watch %s: %s", w.path, fmt.Sprintf(format, args...))
-}
-
-// printTo returns a delivery that prints the text. A stalled reader cannot keep it from being stopped.
-func printTo(stdout io.Writer) func(context.Context, []byte) error {
-	return func(ctx context.Context, text []byte) error {
-		written := make(chan error, 1)
-		go func() {
-			_, err := stdout.Write(text)
-			written <- err
-		}()
-		select {
-		case err := <-written:
-			return err
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// feed runs the program with the text on its standard input, and terminates it if ctx is done.
-func (p *program) feed(ctx context.Context, text []byte) error {
-	stdin, err := newMemoryFile(text)
-	if err != nil {
-		return commandError(fmt.Sprintf("cannot store the input of %s: %v", p.argv[0], err))
-	}
-	defer stdin.Close()
-	c, err := p.start(stdin)
-	if e, ok := errors.AsType[*exit.Error](err); ok {
-		return commandError(e.Path + " " + e.What)
-	}
-
-	stop := context.AfterFunc(ctx, func() { c.signal(syscall.SIGTERM) })
-	defer stop()
-	if code := <-c.exited; code != 0 {
-		return commandError(fmt.Sprintf("%s failed with exit code %d", p.argv[0], code))
-	}
-	return nil
-}
-
-// newMemoryFile returns a file that reads as text. From a pipe, a command would get only part of a
-// long list if watch was killed.
-func newMemoryFile(text []byte) (*os.File, error) {
-	fd, err := unix.MemfdCreate("lockfs-watch", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	file := os.NewFile(uintptr(fd), "standard input")
-	if _, err := file.WriteAt(text, 0); err != nil {
-		file.Close()
-		return nil, err
-	}
-	return file, nil
 }

@@ -11,9 +11,13 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/keyname"
+	"github.com/lockfs/lockfs/fs/probe"
 )
 
 // An update is a state, unless one of its errors is set.
@@ -34,6 +38,7 @@ type source struct {
 
 // start returns a channel that has the latest update, unless that has been taken.
 func (s source) start(ctx context.Context) <-chan update {
+	probe.Require(probe.Listings)
 	updates := make(chan update, 1)
 	go s.follow(ctx, func(u update) { replace(updates, u) })
 	return updates
@@ -42,12 +47,21 @@ func (s source) start(ctx context.Context) <-chan update {
 // follow treats the path as a file until it turns out to be a directory, and the other way round.
 // Before the daemon has started or the path is created, there is no telling which it will be.
 func (s source) follow(ctx context.Context, send func(update)) {
-	s.target = resolveLinksIntoMount(s.path)
+	path := resolveLinksIntoMount(s.path)
 	needsDirectory := s.wantsMembers || strings.HasSuffix(s.path, "/")
 	isDirectory := needsDirectory
 	for {
-		err := s.forward(ctx, isDirectory, send)
+		s.target = path
+		untilChange, cancel := context.WithCancelCause(ctx)
+		if !needsDirectory && keyname.IsUnescaped(filepath.Base(path)) {
+			s.target = control.ResolveKey(path)
+			go cancelOnOtherFile(untilChange, cancel, path, s.target)
+		}
+		err := s.forward(untilChange, isDirectory, send)
+		cancel(nil)
+
 		switch {
+		case errors.Is(context.Cause(untilChange), errOtherFile), errors.Is(err, errAppeared):
 		case !isDirectory && errors.Is(err, syscall.EISDIR):
 			isDirectory = true
 		case isDirectory && !needsDirectory && errors.Is(err, syscall.ENOTDIR):
@@ -63,16 +77,50 @@ func (s source) follow(ctx context.Context, send func(update)) {
 	}
 }
 
+var errOtherFile = errors.New("the name stands for another file")
+
+// keyPollInterval is how often watch checks what a name such as order:7 stands for.
+const keyPollInterval = time.Second
+
+// cancelOnOtherFile waits until an unescaped key stops resolving to file, as when an application
+// sets its directory up after the watch has started.
+func cancelOnOtherFile(ctx context.Context, cancel context.CancelCauseFunc, path, file string) {
+	for pause(ctx, keyPollInterval) {
+		if control.ResolveKey(path) != file && checkMount(path) == nil {
+			cancel(errOtherFile)
+		}
+	}
+}
+
 // errMayBeMountPoint means that a supposed file's directory is in no mount. If the path is itself a
 // mount point, that never changes, so waiting for it is not enough.
 var errMayBeMountPoint = errors.New("the path may be a mount point")
 
+// errAppeared means that an empty state may be from before the path was created.
+var errAppeared = errors.New("the path has just appeared")
+
 // forward sends the states and the outages, and returns the error that ends them.
 func (s source) forward(ctx context.Context, isDirectory bool, send func(update)) error {
+	// Package client can follow a path in the dlmfs view, but would take its lock to read it.
+	mountErr := checkMount(s.target)
+	if errors.Is(mountErr, errOtherView) {
+		return mountErr
+	}
+
+	hasExisted := exists(s.target)
 	for current, err := range s.states(ctx, isDirectory) {
 		switch {
 		case err == nil:
-			current.isMissing = len(current.entries) == 0 && isMissing(s.target)
+			if mountErr != nil { // the daemon was not running at the start
+				if mountErr = checkMount(s.target); errors.Is(mountErr, errOtherView) {
+					return mountErr
+				}
+			}
+			hasExisted = hasExisted || len(current.entries) > 0
+			if !hasExisted && exists(s.target) {
+				return errAppeared
+			}
+			current.isMissing = !hasExisted
 			send(update{state: current})
 		case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(s.target), errOtherView):
 			return errOtherView
@@ -91,9 +139,9 @@ func (s source) forward(ctx context.Context, isDirectory bool, send func(update)
 	return errors.New("the watch has ended")
 }
 
-func isMissing(path string) bool {
+func exists(path string) bool {
 	_, err := os.Stat(path)
-	return errors.Is(err, fs.ErrNotExist)
+	return err == nil
 }
 
 func (s source) states(ctx context.Context, isDirectory bool) iter.Seq2[state, error] {
@@ -148,9 +196,7 @@ func (s source) explain(err error) error {
 	case errors.Is(err, errOtherView):
 		return otherViewError("watch", s.path)
 	case errors.Is(err, client.ErrUnsupported):
-		e.What = "following a directory needs a daemon of version 0.12 or later"
-		e.Do = "upgrade this host's daemon"
-		e.Code = exit.Unavailable
+		return exit.DaemonTooOld("watch", s.path)
 	case errors.Is(err, fs.ErrPermission):
 		e.What = "no permission"
 		e.Do = "watch needs to read the file, or to read and search the directory"

@@ -25,16 +25,20 @@ type watchStep struct {
 // playWatch returns the calls of a command that takes two seconds and fails for the value "bad", and
 // the messages, during one minute.
 func playWatch(t *testing.T, steps ...watchStep) (calls []string, messages string) {
+	return playWatchWithInterval(t, defaultInterval, steps...)
+}
+
+func playWatchWithInterval(t *testing.T, interval time.Duration, steps ...watchStep) (calls []string, messages string) {
 	var stderr strings.Builder
 	faketime.Test(t, func(t *testing.T) {
 		start := time.Now()
-		w := watcher{path: "a", stderr: &stderr, format: formatLines}
+		w := watcher{path: "a", stderr: &stderr, format: formatLines, hasCommand: true, interval: interval}
 		w.deliver = func(_ context.Context, text []byte) error {
 			value := strings.Fields(string(text))[1]
 			calls = append(calls, fmt.Sprint(time.Since(start), " ", value))
 			time.Sleep(2 * time.Second)
 			if value == "bad" {
-				return commandError("it failed")
+				return commandError{text: "it failed"}
 			}
 			return nil
 		}
@@ -74,6 +78,14 @@ func TestWhenWatchRunsItsCommand(t *testing.T) {
 		if calls, _ := playWatch(t, test.steps...); !slices.Equal(calls, test.want) {
 			t.Errorf("%s: calls = %q, want %q", name, calls, test.want)
 		}
+	}
+}
+
+func TestWatchMergesABurstButNotASingleChange(t *testing.T) {
+	steps := []watchStep{{0, "1"}, {3, "2"}, {6, "3"}, {9, "4"}, {30, "5"}, {33, "6"}, {36, "5"}}
+	want := []string{"0s 1", "10s 4", "30s 5"}
+	if calls, _ := playWatchWithInterval(t, 10*time.Second, steps...); !slices.Equal(calls, want) {
+		t.Errorf("calls = %q, want %q", calls, want)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 // containerAdvice is for a dead mount in a container. The daemon belongs to the host, and may well
 // be running again.
 const containerAdvice = "if the host's daemon is running again, this container's volume still has the old mount: " +
-	"restart the container, and use the mount point's parent as its volume; see lockfs help install"
+	"restart the container, and use the mount point's parent as its volume; see lockfs help containers"
 
 // advice returns what the user can do about an errno, given where the command runs.
 func (m meaning) advice() string {

@@ -72,6 +72,12 @@ func LevelTooLow(op, path string) *Error {
 		Do: "run lockfs upgrade to see what is holding it back", Code: Refused}
 }
 
+// DaemonTooOld returns the error for a request that the running daemon does not know.
+func DaemonTooOld(op, path string) *Error {
+	return &Error{Op: op, Path: path, What: "the daemon is too old for this command",
+		Do: "upgrade it; see lockfs help upgrading", Code: Unavailable}
+}
+
 // FD formats a descriptor number for use as Error.Path.
 func FD(fd int) string { return fmt.Sprintf("FD %d", fd) }
 

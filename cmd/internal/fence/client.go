@@ -36,6 +36,7 @@ type Client struct {
 	renewed        chan struct{} // signaled when the lease has changed
 	closed         chan struct{}
 	children       childLister
+	defaultGuard   *defaultGuard // nil unless the default fence is on
 
 	mu              sync.Mutex
 	host            string
@@ -77,10 +78,13 @@ func NewClient(config Config) *Client {
 
 // Start starts the client's two goroutines, given this host's name and session TTL. One goroutine
 // talks to the guard. The other sends SIGSTOP to the holders of fenced locks if the guard fails to
-// kill them in time.
+// kill them in time. Start also starts the guard of the default fence.
 func (c *Client) Start(host string, sessionTTL time.Duration) {
 	for _, dir := range c.MissingCgroups() {
 		c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir)
+	}
+	if c.defaultGuard != nil {
+		c.defaultGuard.start(host)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,6 +162,9 @@ func (c *Client) forget(id uint64) {
 
 // SetLeaseEnd implements lockd.Guard.
 func (c *Client) SetLeaseEnd(session uint64, end time.Duration) {
+	if shared := c.Roster(); shared != nil {
+		shared.LeaseEnd.Store(int64(end))
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.setLease(guard.Lease{Session: session, End: end, TTL: c.lease.TTL})

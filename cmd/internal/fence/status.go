@@ -46,6 +46,9 @@ func (c *Client) Status() Status {
 	s.GuardPID = c.guardPID
 	s.WatchdogTimeout = c.watchdogTimeout
 	s.Counts = c.counts
+	if shared := c.Roster(); shared != nil {
+		s.Kills += shared.Kills.Load()
+	}
 	s.IsArmed = s.Capability == "reset" && c.countResetHolders() > 0
 	s.IsDisarmed = c.isDisarmed
 	return s

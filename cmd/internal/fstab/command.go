@@ -52,7 +52,7 @@ With join, a host waits until it is a member of a cluster, and a member waits fo
 five seconds, mount.lockfs prints what the daemon is waiting for. Ctrl-C cancels the wait and stops
 the daemon. Under systemd, x-systemd.mount-timeout= limits the wait; the default is 90 s.`,
 		Example: `  lockfs /locks lockfs config=/etc/lockfs.toml,_netdev,nofail 0 0
-  mount -t lockfs -o data-dir=/srv/lockfs,also=posix:/locks-posix lockfs /locks`,
+  mount -t lockfs -o data-dir=/data/lockfs,also=posix:/locks-posix lockfs /locks`,
 		Annotations: map[string]string{"exit": `  0    mounted
   1    usage error or invalid setting
   2    the daemon cannot be started

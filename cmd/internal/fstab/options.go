@@ -97,9 +97,9 @@ var mountFlags = func() *pflag.FlagSet {
 }()
 
 // mountFlagOf returns the `lockfs mount` flag that corresponds to a mount option, or nil. It
-// rejects the "reset" option, which is meant for a single start and must not persist in /etc/fstab.
+// rejects the options that are meant for a single start and must not persist in /etc/fstab.
 func mountFlagOf(name string) *pflag.Flag {
-	if name == "reset" {
+	if name == "reset" || name == "allow-second-cluster" {
 		return nil
 	}
 	return mountFlags.Lookup(name)

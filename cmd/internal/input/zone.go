@@ -1,10 +1,12 @@
 package input
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"time"
+	_ "time/tzdata" // many containers name a zone, but have no zone files
 )
 
 // UseTZRule sets time.Local from a POSIX rule in $TZ, such as CET-1CEST. Go would otherwise treat
@@ -15,6 +17,20 @@ func UseTZRule() {
 			time.Local = zone
 		}
 	}
+}
+
+// ZoneFrom loads the time zone that an environment variable names. It returns nil if the variable is
+// empty.
+func ZoneFrom(variable string) (*time.Location, error) {
+	name := strings.TrimPrefix(strings.TrimSpace(os.Getenv(variable)), ":")
+	if name == "" {
+		return nil, nil
+	}
+	zone, ok := Zone(name)
+	if !ok {
+		return nil, fmt.Errorf("cannot load the time zone %s=%s", variable, name)
+	}
+	return zone, nil
 }
 
 // Zone loads a time zone from an absolute path, a zone name or a POSIX rule, as tzset(3) does.

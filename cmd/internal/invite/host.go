@@ -73,8 +73,7 @@ func queryMembership(dir string) (*daemon.Membership, error) {
 	case errors.Is(err, os.ErrPermission):
 		return nil, &exit.Error{Path: dir, What: "permission denied", Code: exit.Refused, Err: err}
 	case err != nil:
-		return nil, &exit.Error{Path: dir, What: err.Error(), Code: exit.Unavailable,
-			Do: "if it is older than this program, upgrade it with lockfs reload"}
+		return nil, &exit.Error{Path: dir, What: err.Error(), Code: exit.Unavailable}
 	}
 	return &m, nil
 }

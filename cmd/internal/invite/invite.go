@@ -26,7 +26,7 @@ func Command() *cobra.Command {
 		Long: `invite prints an invitation for lockfs join: one line containing the cluster's secret, its ID and
 some of its addresses. You can run it on any member. An invitation works for any number of hosts
 until the secret is changed. It grants full control of the cluster, so pass it through a pipe or a
-private file.
+private file. If you redirect it to a file on this machine, invite makes that file private.
 
 On a standalone host, the first invite prepares the daemon for clustering. It generates the secret,
 picks this machine's address, stores both next to the daemon's configuration file, and reloads the
@@ -38,7 +38,7 @@ daemon. The tree and its locks are preserved.`,
   65   the cluster has no secret and invite cannot add one, or you have no access to the daemon
   66   the secret cannot be read
   69   no daemon is ready, or a port is in use
-  73   the settings cannot be saved
+  73   the settings cannot be saved, or the output cannot be made private
   75   the address is not on this machine`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -56,6 +56,9 @@ daemon. The tree and its locks are preserved.`,
 		ip, err := parseAddress(*address)
 		if err != nil {
 			return commandError("invite", err)
+		}
+		if err := output.MakePrivate(cmd.OutOrStdout()); err != nil {
+			return &exit.Error{Op: "invite", What: err.Error(), Code: exit.NoCreate}
 		}
 		setup, err := settings.ReadSetup(config(), *dataDir)
 		if err != nil {
@@ -143,7 +146,7 @@ func checkCanInvite(m *daemon.Membership) error {
 		return nil
 	case m.HasOwnCertificates:
 		return &exit.Error{What: "this cluster has certificates of its own, and no secret", Code: exit.Refused,
-			Do: `make a certificate for the new host with lockfs cert host, or see lockfs help cluster move-to-a-secret`}
+			Do: `make a certificate for the new host with lockfs cert host, or see lockfs help security move-to-a-secret`}
 	case m.Tree.Hosts > 1:
 		return &exit.Error{What: "the hosts of this cluster have no secret, and a host with one could not talk to them", Code: exit.Refused,
 			Do: "stop all of them, give them the same --secret-file from lockfs keygen, and start them again"}

@@ -18,6 +18,16 @@ const maxWatcherThreads = 128
 // report the death of its descendants. Children do not inherit the declaration.
 func DeclareWatcher() { process.StartNamedThread(process.WatcherThread) }
 
+// IsWatcher reports whether the process with the given PID has called DeclareWatcher.
+func IsWatcher(pid int) bool {
+	p, err := Open(pid)
+	if err != nil {
+		return false
+	}
+	defer p.Close()
+	return p.isWatcher()
+}
+
 // isWatcher reports whether the process has called DeclareWatcher.
 func (p *Process) isWatcher() bool {
 	if n := p.CountThreads(); !p.isKnownWatcher && n > 1 && n <= maxWatcherThreads {

@@ -82,6 +82,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.sendState(s)
 	g.sendUsers(s.Host)
 	g.sendJobs(s.Host.View())
+	g.sendServices(s.Host)
 	g.sendLog(s)
 	g.sendFencing(s.Fence.Status())
 

@@ -2,6 +2,7 @@ package run
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"time"
 
@@ -54,8 +55,14 @@ func (o *options) acquireRange(path string) (acquiredLock, error) {
 	if control.IsLockFile(file) {
 		return acquiredLock{}, noBytesError(path)
 	}
+	if err := checkKeyName(file); err != nil {
+		return acquiredLock{}, err
+	}
 
 	fd, err := o.openForRange(file)
+	for errors.Is(err, unix.ESTALE) {
+		fd, err = o.openForRange(file)
+	}
 	if err != nil {
 		return acquiredLock{}, err
 	}
@@ -77,17 +84,19 @@ func noBytesError(dir string) error {
 }
 
 // openForRange opens file with the access mode that fcntl(2) requires for the requested lock, and
-// takes an NL lock on it.
+// takes an NL lock on it. ESTALE means that the file was removed between these steps.
 func (o *options) openForRange(file string) (int, error) {
-	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
-	if errors.Is(err, errNoResponse) {
+	ctx, endRequest := context.WithCancel(context.Background())
+	defer endRequest()
+	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.OpenKey(ctx, file, unix.O_NONBLOCK) })
+	if errors.Is(err, errNoResponse) || errors.Is(err, unix.ENOLCK) {
 		return 0, o.requestError(file, err)
 	} else if err != nil {
 		return 0, fileError(file, err)
 	}
 
 	if o.requestedMode() == queue.EX {
-		unix.Close(fd)
+		defer unix.Close(fd) // it keeps a new key file alive
 		name := file
 		if control.IsAlias(file + "@nl") { // in this mount view, a plain open for writing would take EX
 			name += "@nl"
@@ -97,6 +106,8 @@ func (o *options) openForRange(file string) (int, error) {
 		})
 		if errors.Is(err, errNoResponse) {
 			return 0, o.requestError(file, err)
+		} else if errors.Is(err, unix.ENOENT) && isMissing(file) {
+			return 0, unix.ESTALE
 		} else if err != nil {
 			return 0, openError(file, err)
 		} else if name != file {

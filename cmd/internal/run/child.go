@@ -13,7 +13,9 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
@@ -34,7 +36,9 @@ func (o *options) runCommand(path string, argv []string) error {
 		}
 	}
 
-	o.warnOfMissingDirectory(path)
+	if err := o.checkFileIsPossible(path); err != nil {
+		return err
+	}
 
 	acquire := o.acquireLock
 	switch {
@@ -54,12 +58,21 @@ func (o *options) runCommand(path string, argv []string) error {
 	var h acquiredLock
 	var binary string
 	err := o.retryThroughOutage(path, func() (err error) {
-		if h, err = acquire(path); err != nil {
+		err = o.withDirectory(path, func(target string) (err error) {
+			h, err = acquire(target)
+			return err
+		})
+		if err != nil {
 			return err
 		}
 		if h.isJoined && isDirectory(h.fd) {
 			return &exit.Error{Op: "run", Path: path, What: "the lock to join is held by a descriptor of the directory, which does not report its loss",
 				Do: "take it with lockfs run DIR CMD instead", Code: exit.Refused}
+		}
+		if err := o.checkGrace(h.fd, h.path); err != nil {
+			o.undoPersistence(h)
+			unix.Close(h.fd)
+			return err
 		}
 		// Look up the program only now, because the previous holder may have installed it.
 		if binary, err = findProgram(argv[0]); err != nil {
@@ -79,6 +92,19 @@ func (o *options) runCommand(path string, argv []string) error {
 	return o.execute(h, binary, argv)
 }
 
+// informDefaultFence tells the daemon if no supervisor is going to terminate the command after a loss.
+// The daemon then does, unless the user has asked to ignore the loss. An error means that the daemon
+// is gone, or has no default fence.
+func (o *options) informDefaultFence(h acquiredLock) {
+	switch {
+	case h.isJoined:
+	case o.onLoss == 0:
+		_, _ = lease.Read(h.fd, ioc.IgnoresLoss)
+	case o.noFork:
+		_, _ = lease.Read(h.fd, ioc.NoGrace)
+	}
+}
+
 // execute runs the command under the lock h, either as a supervised child or, with -F, in place of
 // this process.
 func (o *options) execute(h acquiredLock, binary string, argv []string) error {
@@ -86,6 +112,7 @@ func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 		output.Linef(supervise.Stderr, "lockfs: run: executing %s", argv[0])
 	}
 	env := o.commandEnvironment(h)
+	o.informDefaultFence(h)
 
 	if o.noFork {
 		signal.Stop(o.signals)
@@ -119,6 +146,9 @@ func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 	isStarted, err := supervise.Run(job, lock, o.signals)
 	if !isStarted {
 		o.undoPersistence(h)
+	}
+	if err == nil && o.releasesOnSuccess {
+		return releaseAdoptedLock(h, argv[0])
 	}
 	return err
 }

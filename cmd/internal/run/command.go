@@ -7,14 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 const runHelp = `run takes a lock on PATH, runs CMD, and releases the lock when CMD exits. Its options and exit codes
-follow flock(1). PATH is created if it does not exist, but its parent directory is not. If PATH is a
-directory, run locks the directory itself. CMD receives these environment variables:
+follow flock(1). PATH is created if it does not exist, as a directory if it ends with a slash, but
+its parent is not. If PATH is a directory, run locks the directory itself. In an application's
+directory, PATH can end in a key, such as order:7. CMD receives these environment variables:
 
   LOCKFS_PATH    the absolute path of the lock file
   LOCKFS_MODE    the granted mode
@@ -49,9 +50,12 @@ func newCommand() (*cobra.Command, *options) {
   lockfs run --once-per 1d /locks/backup -- backup      # in every host's crontab
   lockfs run --slots 2 /locks/restart -- restart-me     # on every host: two at a time`,
 		Annotations: map[string]string{"exit": `  N    CMD's exit code, or 128+N if it was killed by signal N
-  1    not granted in time, or the orphan lock has a different mode (or the code set with -E)
-  64   usage error, or DIR has a different number of slots
-  65   waiting would deadlock, no permission for the mode, or the format level is too low
+  0    with --once-per, also if this period's run has succeeded or is still running
+  1    not granted in time, or the orphan lock has a different mode (or the code set with -E);
+       with --once-per, also if CMD was skipped although this period's run has not succeeded
+  64   usage error, --grace is too long, or DIR has a different number of slots
+  65   waiting would deadlock, no permission for the mode, or the format level is too low;
+       with --once-per, also if PATH belongs to another job, or a restore has lost its record
   66   PATH cannot be opened, or has no orphan lock to adopt
   69   CMD cannot be executed, or PATH is not in a lockfs mount
   71   out of memory or file descriptors
@@ -103,7 +107,7 @@ func newCommand() (*cobra.Command, *options) {
 	o.owner.register(f, "with --adopt, take over only a hold of the owner `NAME`")
 	o.outage.register(f)
 	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; \"ignore\" does nothing")
-	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "wait `DURATION` between --on-loss and SIGKILL; the default is capped at a fifth of the session TTL")
+	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "wait `DURATION` between --on-loss and SIGKILL; at most a fifth of the session TTL, which also caps the default")
 	f.BoolVar(&o.terminatesChildren, "end-children", false, "when CMD exits, terminate its descendants before releasing the lock")
 	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request is waiting for this lock")
 	f.BoolVar(&o.verbose, "verbose", false, "print how long it took to get the lock, and which program is executed")

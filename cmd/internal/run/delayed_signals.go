@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 )
 
 // A cancellation lets `lockfs run` give up cleanly while it waits for a lock. It interrupts the

@@ -17,15 +17,15 @@
 //
 //   - the command and its flags: command.go, options.go, flag_values.go, request_flags.go
 //   - compatibility with flock(1), and the fallback to flock(2): like_flock.go
-//   - taking the lock: lock.go, paths.go, blocked_signals.go; reporting its holders:
-//     holders.go; retrying through an outage: outage_wait.go
+//   - taking the lock: lock.go, paths.go, new_directory.go, blocked_signals.go; reporting its
+//     holders: holders.go; retrying through an outage: outage_wait.go
 //   - byte-range locks: byte_range.go
-//   - running the command: child.go; signals, loss of the lock and exit code: package
-//     internal/supervise
+//   - running the command: child.go, grace.go; signals, loss of the lock and exit code: package
+//     supervise
 //   - --reentrant: reentrant.go, enclosing_runs.go
 //   - --persistent, --adopt: persistent.go, delayed_signals.go
-//   - --once-per: schedule.go, once_per.go, job_file.go; the calendar is in package
-//     internal/period, and the format of the file in package lockd/job
+//   - --once-per: schedule.go, once_per.go, job_file.go, job_skip.go, job_restore.go; the calendar
+//     is in package internal/period, and the format of the file in package lockd/job
 //   - --max-outage: max_outage.go; `lockfs hold`: hold.go, hold_messages.go and owner.go; both use
 //     hold_options.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 

@@ -1,9 +1,11 @@
 package run
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,18 +27,19 @@ const holdHelp = `hold takes the lock on PATH and exits. The lock stays held wit
 until it expires or you release it. Anyone who waits for the lock or lists it sees your user name,
 the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is missing,
 and locks a directory with everything below it. A PATH that ends with a slash is created as a
-directory, which is removed with the hold unless something else has used it. hold requires read and
-write permission.
+directory, which stays when the hold ends. hold requires read and write permission.
 
-Pass --owner or set LOCKFS_OWNER wherever jobs or people share an account, as on a CI runner or
-under sudo. A hold with an owner can be extended, released or adopted only by the same user with the
-same owner, from any host. An owner is a label of up to 64 printable bytes, not a credential. sudo
-drops LOCKFS_OWNER, so pass the flag there. A hold without an owner can be extended by its user on
-the host that took it, and released from any host.
+A second hold waits for the first, even if the same user has taken it. To replace the expiry time
+and the note of your hold, pass --extend on the host that took it. hold warns if that shortens the
+hold or drops its end or note. --release works on any host, and leaves the value valid.
 
-Repeating hold replaces the expiry time and the note, and warns if that shortens the hold or drops
-its end or note. --release leaves the value valid. Use lockfs revoke to remove someone else's hold,
-and lockfs run --adopt --persistent to run a command under your own.
+Pass --owner or set LOCKFS_OWNER to tell apart the jobs or people that share an account, as on a CI
+runner or under sudo. Only the same user with the same owner can then extend, release or adopt the
+hold, from any host, and repeating hold replaces it. An owner is a label of up to 64 printable
+bytes, not a credential. sudo drops LOCKFS_OWNER, so pass the flag there.
+
+Use lockfs revoke to remove someone else's hold, and lockfs run --adopt --persistent to run a
+command under your own.
 
 A hold never expires early, but it can expire late if all hosts were down in the meantime.`
 
@@ -49,7 +52,12 @@ type holdOptions struct {
 	length  time.Duration // --for
 	until   time.Time
 	note    string
+	extend  bool
 	release bool
+
+	// unconfirmed is a lock that this process has tried to turn into a new hold, without learning
+	// whether that succeeded. A retry must not wait for it. It is nil if there is none.
+	unconfirmed *acquiredLock
 }
 
 // HoldCommand returns `lockfs hold`.
@@ -57,17 +65,19 @@ func HoldCommand() *cobra.Command {
 	o := &holdOptions{options: options{commandName: "hold"}}
 	cmd := &cobra.Command{
 		Use: `hold PATH [--for DURATION | --until TIME] [--note TEXT] [--owner NAME] [FLAGS]
+  lockfs hold --extend PATH [--for DURATION | --until TIME] [--note TEXT] [--owner NAME]
   lockfs hold --release PATH [--owner NAME]`,
 		Short: "hold a lock without a process, with an expiry time and a note",
 		Long:  holdHelp,
 		Example: `  lockfs hold /locks/deploy --for 4h --note 'release freeze'
   lockfs hold /locks/bench --until 18:00 --owner alice
+  lockfs hold --extend /locks/deploy --for 8h --note 'release freeze'
   lockfs hold --release /locks/deploy`,
-		Annotations: map[string]string{"exit": `  0    the hold was taken or released
+		Annotations: map[string]string{"exit": `  0    the hold was taken, extended or released
   1    the lock was not granted in time (or the code set with -E)
   64   usage error
-  65   no permission, your hold has a different mode, or the daemon or format level is too old
-  66   PATH cannot be opened, or you have no hold on it to release
+  65   no permission, your hold has a different mode, or the format level is too low
+  66   PATH cannot be opened, or you have no hold on it to extend or release
   69   PATH is not in a lockfs mount
   73   PATH cannot be created
   74   the cluster has no quorum`},
@@ -94,6 +104,7 @@ func HoldCommand() *cobra.Command {
 	f.Func("until", "release the lock at `TIME`: 18:00, 2027-01-04, or \"2027-01-04 09:00\"", o.setUntil)
 	f.StringVar(&o.note, "note", "", "show `TEXT` with the lock; at most 256 bytes, shared with the owner")
 	o.owner.register(f, "tell your holds from others of the same user by `NAME`")
+	f.BoolVar(&o.extend, "extend", false, "replace the expiry time and the note of your hold; fail if you have none")
 	f.BoolVar(&o.release, "release", false, "release your hold")
 	f.VarPF(fixedMode{&o.options, queue.PR}, "shared", "s", "take a shared lock (PR) instead of EX").NoOptDefVal = "true"
 	o.waitFlags.Register(f)
@@ -133,6 +144,9 @@ func (o *holdOptions) setLength(text string) (err error) {
 }
 
 func (o *holdOptions) setUntil(text string) error {
+	if _, err := input.ZoneFrom("TZ"); err != nil { // Go would take the time for UTC
+		return err
+	}
 	until, ok := input.FutureTime(strings.TrimSpace(text), time.Now())
 	if left := time.Until(until); !ok || left <= 0 || left > ioc.MaxTime {
 		return errors.New("expected a time within the next ten years, such as 18:00, 2027-01-04 or \"2027-01-04 09:00\"")
@@ -169,41 +183,20 @@ func holdFileOf(path string) (string, error) {
 
 // takeHold takes a new hold, or replaces the duration and note of the caller's existing one.
 func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
-	if !isSpelledAsDirectory(path) {
-		return o.holdPath(stdout, path)
+	if o.extend {
+		return o.holdPath(stdout, path, path)
 	}
-	for attempt := 1; ; attempt++ {
-		wasMissing, err := o.ensureDirectory(path)
-		if err != nil {
-			return err
-		}
-		err = o.holdPath(stdout, path)
-		// The end of another hold can remove the directory before this one has requested its lock.
-		wasRemoved := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE)
-		if wasRemoved && attempt < maxDirectoryAttempts {
-			continue
-		}
-		if err != nil && wasMissing && !isOutage(path, err) {
-			removeHoldDirectory(findRemovableDirectory(path))
-		}
-		return err
-	}
+	return o.withDirectory(path, func(target string) error { return o.holdPath(stdout, path, target) })
 }
 
-// maxDirectoryAttempts is how often takeHold creates a directory that keeps disappearing.
-const maxDirectoryAttempts = 100
-
-// holdPath does the work of takeHold. If path ends with a slash, it must exist.
-func (o *holdOptions) holdPath(stdout io.Writer, path string) error {
-	file, err := holdFileOf(path)
+// holdPath does the work of takeHold. It locks target, and uses path in messages.
+func (o *holdOptions) holdPath(stdout io.Writer, path, target string) error {
+	file, err := holdFileOf(target)
 	if err != nil {
 		return err
 	}
-	if isSpelledAsDirectory(path) {
-		// If the directory was missing at the lookup, file is the directory's own path.
-		if info, err := os.Stat(file); errors.Is(err, unix.ENOENT) || (err == nil && info.IsDir()) {
-			return fileError(file, unix.ENOENT)
-		}
+	if err := checkKeyName(file); err != nil {
+		return err
 	}
 	// Fail early if the lease has expired, because a reclaim would then wait for the daemon's
 	// timeout regardless of -n or -w.
@@ -211,15 +204,22 @@ func (o *holdOptions) holdPath(stdout io.Writer, path string) error {
 		return exit.Of("hold", path, err)
 	}
 
-	fd, loss, err := o.reclaimOrAwait(path, file)
-	if err != nil {
-		return err
+	loss := ""
+	h, isReclaimed, err := o.reclaimOrAwait(path, target, file)
+	if err == nil {
+		defer releaseAndClose(h.fd)
 	}
-	defer releaseAndClose(fd)
-	if _, err := WithSignalsBlocked(func() (any, error) {
-		return nil, o.owner.callHoldOp(fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
-	}); err != nil {
-		return holdError(path, err)
+	switch {
+	case hasBecomeHold(o.unconfirmed, file): // the attempt before the outage has succeeded after all
+	case err != nil:
+		return err
+	case isReclaimed:
+		loss = o.describeReplacedHold(file)
+		fallthrough
+	default:
+		if err := o.setHoldOptions(h); err != nil {
+			return holdError(path, err)
+		}
 	}
 
 	if o.quiet {
@@ -236,6 +236,36 @@ func (o *holdOptions) holdPath(stdout io.Writer, path string) error {
 	return nil
 }
 
+// setHoldOptions turns h into a hold, or replaces the options of the hold that it is.
+func (o *holdOptions) setHoldOptions(h acquiredLock) error {
+	_, err := WithSignalsBlocked(func() (any, error) {
+		return nil, o.owner.callHoldOp(h.fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
+	})
+	if err != nil && !o.mayReplaceHold() {
+		o.unconfirmed = &h
+	}
+	return err
+}
+
+// mayReplaceHold reports whether an existing hold of the user counts as the caller's. Otherwise, it
+// may belong to an unrelated job of the same account.
+func (o *holdOptions) mayReplaceHold() bool { return o.extend || o.owner.name != "" }
+
+// hasBecomeHold reports whether a lock of this process, which may be nil, is listed as a hold. A
+// shared lock has no token, so it is recognized by its process.
+func hasBecomeHold(h *acquiredLock, file string) bool {
+	if h == nil {
+		return false
+	}
+	_, isFound := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
+		if l.Mode.Writes() {
+			return l.Fields.Get("token") == strconv.FormatUint(h.token, 10)
+		}
+		return l.PID == os.Getpid() && isOwnHost(m, l.Host)
+	})
+	return isFound
+}
+
 // releaseHold releases the caller's hold. If an owner is set, it releases all of that owner's
 // shared holds, because parallel jobs with the same owner may each have taken one.
 func (o *holdOptions) releaseHold(path string) error {
@@ -243,16 +273,6 @@ func (o *holdOptions) releaseHold(path string) error {
 	if err != nil {
 		return err
 	}
-	// Look for waiters first, because they may be done soon after the release.
-	dir := findRemovableDirectory(path)
-	if err := o.endHolds(path, file); err != nil {
-		return err
-	}
-	removeHoldDirectory(dir)
-	return nil
-}
-
-func (o *holdOptions) endHolds(path, file string) error {
 	for isFirst := true; ; isFirst = false {
 		fd, mode, err := o.reclaimInTurn(file)
 		if !isFirst && isNoHold(err) {
@@ -261,7 +281,7 @@ func (o *holdOptions) endHolds(path, file string) error {
 			control.NoteKeyFile("hold", file)
 			return o.reclaimError(path, file, err)
 		}
-		_, err = WithSignalsBlocked(func() (any, error) { return nil, ioc.EndPersistence(fd) })
+		err = endPersistence(fd)
 		releaseAndClose(fd)
 		if err != nil {
 			return holdError(path, err)
@@ -345,41 +365,59 @@ func (o *holdOptions) isAdoptedByCommand(file string) bool {
 	return isAdopted
 }
 
-// reclaimOrAwait returns a descriptor that holds the lock. It reclaims the user's existing hold if
-// there is one, and otherwise requests the lock and waits. The loss result is a warning about how
-// the options would change the existing hold, or "" (see describeReplacedHold).
-func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
-	target := path
-	if isSpelledAsDirectory(path) {
-		target = file // path would become a file if the directory disappeared
-	}
+// reclaimOrAwait returns the lock for the hold. It reclaims the caller's existing hold if it may, and
+// otherwise requests the lock and waits.
+func (o *holdOptions) reclaimOrAwait(path, target, file string) (h acquiredLock, isReclaimed bool, err error) {
 	for {
-		if fd, _, err = o.reclaimInTurn(file); err == nil {
-			return fd, o.describeReplacedHold(file), nil
-		} else if !isNoHold(err) {
-			return -1, "", o.reclaimError(path, file, err)
+		if o.mayReplaceHold() {
+			h.fd, _, err = o.reclaimInTurn(file)
+		} else {
+			err = cmp.Or(checkReclaimable(file), error(unix.ENOKEY))
 		}
+		if err == nil {
+			return h, true, nil
+		} else if o.extend || !isNoHold(err) {
+			return h, false, o.reclaimError(path, file, err)
+		}
+
 		o.explainOwnHold(path, file)
 		stop := o.watchForOwnHold(file)
-		h, err := o.acquireLock(target)
+		h, err = o.acquireLock(target)
 		stop()
-		if err == nil || !o.hasTimedOut {
-			return h.fd, "", err
+		if err == nil || !o.hasTimedOut || !o.mayReplaceHold() {
+			return h, false, err
 		}
 	}
+}
+
+// checkReclaimable returns an error if a hold on file could not be released through this mount.
+func checkReclaimable(file string) error {
+	fd, err := openWithoutLock(file)
+	if err == nil {
+		unix.Close(fd)
+	}
+	return err
 }
 
 // ownHoldInterval is the polling interval of watchForOwnHold.
 const ownHoldInterval = time.Second
 
-// watchForOwnHold interrupts the wait for the lock as soon as a hold with the same --owner appears.
-// The interruption sets o.hasTimedOut.
+// watchForOwnHold interrupts the wait for the lock as soon as a hold with the same --owner appears,
+// or o.unconfirmed does. The interruption sets o.hasTimedOut.
 //
 // Processes with the same owner are meant to share one hold. If two of them are waiting and the
 // first gets the lock, the second must stop waiting and use that hold.
 func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
-	if o.owner.name == "" {
+	if o.owner.name == "" && o.unconfirmed == nil {
 		return func() {}
+	}
+	unconfirmed := o.unconfirmed // the goroutine can outlast this attempt
+	isOwnHoldListed := func() bool {
+		if o.owner.name == "" {
+			return hasBecomeHold(unconfirmed, file)
+		}
+		_, isFound := findUsersHold(file, func(_ control.Mount, l control.Lock) bool { return l.HoldOwner() == o.owner.name })
+		return isFound
 	}
 	found, done := make(chan time.Time, 1), make(chan struct{})
 	o.timeLimit, o.hasTimedOut = found, false
@@ -389,7 +427,7 @@ func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
 			case <-done:
 				return
 			case now := <-time.After(ownHoldInterval):
-				if _, ok := findUsersHold(file, func(_ control.Mount, l control.Lock) bool { return l.HoldOwner() == o.owner.name }); ok {
+				if isOwnHoldListed() {
 					found <- now
 					return
 				}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"syscall"
@@ -33,22 +34,18 @@ func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) 
 	return control.Lock{}, false
 }
 
-// explainOwnHold prints a warning if the command is about to wait for a hold that the same user
-// took on another host. It does nothing if --owner or LOCKFS_OWNER is set.
+// explainOwnHold prints a warning if the command is about to wait for a hold of the same user, and
+// neither of them has an owner.
 func (o *holdOptions) explainOwnHold(path, file string) {
-	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" {
+	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" || o.unconfirmed != nil {
 		return
 	}
-	isBlockingFromOtherHost := func(m control.Mount, l control.Lock) bool {
-		if l.HoldOwner() != "" {
-			return false
-		}
-		hasWriter := l.Mode.Writes() || o.requestedMode().Writes()
-		return hasWriter && !isOwnHost(m, l.Host)
+	isBlocking := func(_ control.Mount, l control.Lock) bool {
+		return l.HoldOwner() == "" && (l.Mode.Writes() || o.requestedMode().Writes())
 	}
-	if l, ok := findUsersHold(file, isBlockingFromOtherHost); ok {
-		output.Linef(os.Stderr, "lockfs: hold %s: you already hold it from %s; repeat the command there to extend that hold, "+
-			"or take holds with --owner to extend them from any host", path, output.Printable(l.Host))
+	if l, ok := findUsersHold(file, isBlocking); ok {
+		output.Linef(os.Stderr, "lockfs: hold %s: your account already holds it from %s; to replace that hold instead of waiting, "+
+			"pass --extend on that host", path, output.Printable(l.Host))
 	}
 }
 
@@ -94,6 +91,10 @@ func (w *holdOwner) adviseOnOtherHold(file string) string {
 		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q before PATH", text, l.HoldOwner())
 	}
 
+	if isUsers && w.name == "" && !isOwnHost(m, l.Host) {
+		return text + "; a hold without an owner can be extended only on its host, " + output.Printable(l.Host)
+	}
+
 	// Only root, the daemon's user and the file's owner may revoke. The daemon's user owns .lockfs,
 	// and the file's owner owns the file's directory under .lockfs/held.
 	if os.Geteuid() == 0 || isOwnFile(m.ControlPath()) || isOwnFile(m.ControlPath("held", l.Path)) {
@@ -109,12 +110,11 @@ func isOwnFile(path string) bool {
 
 // reclaimError converts an error from holdOptions.reclaim into a message for the user.
 func (o *holdOptions) reclaimError(path, file string, err error) error {
+	isUnusedKey := errors.Is(err, unix.ENOENT) && lockfile.IsKeyDirectory(filepath.Dir(file))
 	switch {
-	case errors.Is(err, unix.ENOKEY):
+	case errors.Is(err, unix.ENOKEY), isUnusedKey:
 		return &exit.Error{Path: path, What: o.owner.describeNoHold(), Code: exit.NoInput,
 			Do: cmp.Or(o.owner.adviseOnOtherHold(file), "it may have expired; see lockfs why")}
-	case errors.Is(err, unix.ENOENT) && isSpelledAsDirectory(path):
-		return &exit.Error{Path: path, Err: err, Do: "the hold may have expired; otherwise, check the path; lockfs ls lists all holds"}
 	case errors.Is(err, unix.ENOENT):
 		return &exit.Error{Path: path, Err: err, Do: "check the path; lockfs ls lists all holds"}
 	case errors.Is(err, errOtherMode):

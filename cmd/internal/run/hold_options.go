@@ -89,14 +89,10 @@ func openWithoutLock(file string) (int, error) {
 func holdError(path string, err error) error {
 	e := exit.Of("run", path, err)
 	switch {
-	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOTTY):
+	case errors.Is(err, unix.EOPNOTSUPP):
 		return exit.LevelTooLow("run", path)
 	case errors.Is(err, unix.EIO):
 		e.What = describeNoContact(path) // if empty, the default message is used
-	case errors.Is(err, errOwnerUnsupported):
-		e.What = err.Error()
-		e.Do = "upgrade it to version 0.7 or later with lockfs reload"
-		e.Code = exit.Refused
 	case errors.Is(err, lockfile.ErrView):
 		e.What = lockfile.ErrView.Error()
 		e.Do = "use a mount with the lock or posix view"

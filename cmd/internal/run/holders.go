@@ -173,10 +173,12 @@ func describeNoContact(path string) string {
 // Even a try-lock can time out, for example if the holder's host has failed. In that case the
 // caller sets hasTimedOut, and explainRefusal also checks whether that host is responding.
 func explainRefusal(path string, hasTimedOut bool) string {
-	limit := mountQueryTimeout
-	if hasTimedOut {
-		limit += 2 * tryLockTimeout // the daemon gives the holder's host a second to respond
+	if !hasTimedOut {
+		if fault := describeNoContact(path); fault != "" {
+			return fault
+		}
 	}
+	limit := mountQueryTimeout + 2*tryLockTimeout // the daemon gives the holder's host a second to respond
 	return queryMountWithin(limit, path, func(m control.Mount, path string) string {
 		if fault := m.DescribeLostContact(); fault != "" {
 			return fault

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/job"
@@ -38,6 +38,9 @@ func (o *options) openJobFile(path string) (int, error) {
 	}
 	if control.IsLockFile(file) {
 		return 0, exit.Usagef("run", "%s is a directory, which has no value to record the last start in: pass a file", path)
+	}
+	if err := checkKeyName(file); err != nil {
+		return 0, err
 	}
 
 	real, err := filepath.EvalSymlinks(file)

@@ -6,7 +6,24 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/lockfile"
 )
+
+// resolveKey is like control.ResolveKey, but for a PATH argument, which may be a symbolic link.
+func resolveKey(path string) string {
+	abs, err := lockfile.Abs(path)
+	if err != nil {
+		return path
+	}
+	target := lockfile.FinalTarget(abs)
+	if file := control.ResolveKey(target); file != target {
+		return file
+	}
+	return path
+}
+
+// checkKeyName is like control.CheckKeyName, but follows a symbolic link.
+func checkKeyName(file string) error { return control.CheckKeyName("run", lockfile.FinalTarget(file)) }
 
 // warnOfUnescapedKey warns, once, a user who has probably typed a key instead of its file's name,
 // and expects to exclude the application.

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -101,21 +102,18 @@ func isDirectory(fd int) bool {
 	return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR
 }
 
-// suitsFlock reports whether a request that failed with EACCES can be retried with flock(2). The
-// retry can help in the posix view, where flock(2) takes EX on any file that the caller can read.
-// Only a plain EX request qualifies, because flock(2) cannot express a TTL or other lock options.
-func (o *options) suitsFlock(fd int, info ioc.Info) bool {
+// suitsFlock reports whether flock(2) can make the request. That helps after EACCES in the posix
+// view, where it takes EX on any file that the caller can read. Only a plain EX request qualifies,
+// because flock(2) cannot express a TTL or other lock options.
+func (o *options) suitsFlock(fd int) bool {
 	// Ignore errors: the daemon itself refuses flock(2) on a .lock file.
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
 	isPlainExclusive := o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0
-	if info.View != ioc.ViewPosix || !isPlainExclusive {
-		return false
-	}
-	return !isDirectory(fd) && !control.IsLockFile(path)
+	return isPlainExclusive && !isDirectory(fd) && !control.IsLockFile(path)
 }
 
-// lockByFlock takes an EX lock with flock(2). As usual for that call, any weaker lock is released
-// first.
+// lockByFlock takes an EX lock with flock(2). In the posix view, any weaker lock is released first,
+// as usual for that call.
 func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	how := unix.LOCK_EX
 	if o.waitFlags.NoWait {
@@ -129,7 +127,7 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 		wait = WithSignalsBlocked
 	}
 	return wait(cancellable(&o.cancellation, func() (ioc.Request, error) {
-		if info.State == ioc.Held && queue.Mode(info.Mode) != queue.EX {
+		if info.View == ioc.ViewPosix && info.State == ioc.Held && queue.Mode(info.Mode) != queue.EX {
 			if err := ioc.Release(fd); err != nil {
 				return ioc.Request{}, err
 			}
@@ -145,19 +143,27 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 // executeUnlocked implements `lockfs run -u PATH CMD`. It creates the lock file, and execs the
 // command without taking a lock.
 func (o *options) executeUnlocked(path string, argv []string) error {
-	file, err := lockFileOf(path)
-	if err != nil {
+	if err := o.withDirectory(path, createLockFile); err != nil {
 		return err
 	}
-	fd, err := lockfile.Open(file, unix.O_NONBLOCK)
-	if err != nil {
-		return fileError(file, err)
-	}
-	unix.Close(fd)
-
 	binary, err := findProgram(argv[0])
 	if err != nil {
 		return err
 	}
 	return replaceProcess(binary, argv, os.Environ())
+}
+
+func createLockFile(path string) error {
+	file, err := lockFileOf(path)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	fd, err := lockfile.OpenKey(ctx, file, unix.O_NONBLOCK)
+	if err != nil {
+		return fileError(file, err)
+	}
+	unix.Close(fd)
+	return nil
 }

@@ -1,11 +1,13 @@
 package run
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/keyname"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -52,7 +55,7 @@ func (o *options) acquireLock(path string) (acquiredLock, error) {
 	}
 	h, err := o.acquireLockFile(file)
 	if errors.Is(err, unix.ENOENT) && filepath.Base(file) == state.LockName {
-		// The end of a hold may have removed the directory since we looked.
+		// The directory may have been removed since we looked, or replaced by a job's file.
 		if current, lookupErr := lockFileOf(path); lookupErr == nil && current != file {
 			return o.acquireLockFile(current)
 		}
@@ -61,6 +64,11 @@ func (o *options) acquireLock(path string) (acquiredLock, error) {
 }
 
 func (o *options) acquireLockFile(path string) (acquiredLock, error) {
+	if !o.isAdoption() {
+		if err := checkKeyName(path); err != nil {
+			return acquiredLock{}, err
+		}
+	}
 	o.warnOfUnescapedKey(path)
 	stop := o.reportHolders(path, func() string {
 		if blockers := describeBlockers(path); blockers != "" {
@@ -92,7 +100,7 @@ func lockFileOf(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	file, err := lockfile.Of(abs)
+	file, err := lockfile.Of(resolveKey(abs))
 	if err != nil {
 		if _, _, err := control.Find("run", abs); err != nil { // its error includes advice
 			return "", err
@@ -119,13 +127,15 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 // CW, PW or EX, through the alias path@MODE. In a mount view without aliases, such as posix, that
 // user opens the file for writing instead, which takes no lock there.
 func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
-	open := openUnlessShuttingDown
+	ctx, endRequest := context.WithCancel(context.Background())
+	defer endRequest()
+	open := func(path string, flags int) (int, error) { return openUnlessShuttingDown(ctx, path, flags) }
 	if o.isAdoption() {
 		open = lockfile.OpenExisting
 	}
 	fd, err := o.openWithTimeout(func() (int, error) { return open(path, 0) })
 	hasNothingToAdopt := o.isAdoption() && errors.Is(err, unix.ENOENT)
-	if hasNothingToAdopt || errors.Is(err, errNoResponse) || errors.Is(err, errShuttingDown) {
+	if hasNothingToAdopt || errors.Is(err, errNoResponse) || errors.Is(err, unix.ENOLCK) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 
@@ -144,6 +154,10 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 		unix.Close(fd)
 		return 0, ioc.Request{}, exit.Of("run", path, err)
 	}
+	if err := o.checkGrace(fd, path); err != nil { // a standby must not learn this only at a failover
+		unix.Close(fd)
+		return 0, ioc.Request{}, err
+	}
 	granted, err := o.requestLock(fd, info) // in the dlmfs view, this converts the open's lock
 	if err != nil {
 		unix.Close(fd)
@@ -155,9 +169,9 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 // errShuttingDown stands for the daemon's answer to a lock request during its shutdown.
 var errShuttingDown = fmt.Errorf("%w", unix.ENOLCK)
 
-// openUnlessShuttingDown is like lockfile.Open, but does not create a file whose lock the daemon
+// openUnlessShuttingDown is like lockfile.OpenKey, but does not create a file whose lock the daemon
 // would refuse. The daemon cannot prevent that itself, because this open requests no lock.
-func openUnlessShuttingDown(path string, flags int) (int, error) {
+func openUnlessShuttingDown(ctx context.Context, path string, flags int) (int, error) {
 	fd, err := lockfile.OpenExisting(path, flags)
 	if !errors.Is(err, unix.ENOENT) {
 		return fd, err
@@ -165,11 +179,17 @@ func openUnlessShuttingDown(path string, flags int) (int, error) {
 	if hostState(path) == "draining" && unix.Access(filepath.Dir(path), unix.W_OK) == nil {
 		return -1, errShuttingDown
 	}
-	return lockfile.Open(path, flags)
+	return lockfile.OpenKey(ctx, path, flags)
 }
 
 // requestLock requests, converts or adopts the lock on fd, and waits until it is granted.
 func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
+	// In `lockfs run -n 9 9>FILE`, the open may have waited for a holder. flock(2) then fails.
+	isLockedByOpen := info.View == ioc.ViewLock && info.State == ioc.Held && queue.Mode(info.Mode) == queue.PW
+	if isLockedByOpen && o.waitFlags.NoWait && o.suitsFlock(fd) {
+		return o.lockByFlock(fd, info)
+	}
+
 	act := ioc.Lock
 	if hasLock(info) {
 		act = ioc.Convert
@@ -177,7 +197,7 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 		act = o.owner.adopt
 	}
 	granted, err := WithSoleReleaser(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
-	if errors.Is(err, unix.EACCES) && o.suitsFlock(fd, info) {
+	if errors.Is(err, unix.EACCES) && info.View == ioc.ViewPosix && o.suitsFlock(fd) {
 		return o.lockByFlock(fd, info)
 	}
 	return granted, err
@@ -199,7 +219,7 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.isAdoption() {
 		name += ",adopt"
 	}
-	if o.isPersistent() {
+	if o.isPersistent() || o.releasesOnSuccess {
 		name += ",persistent"
 	}
 	flags := unix.O_RDONLY | unix.O_NOCTTY | unix.O_CLOEXEC
@@ -256,6 +276,10 @@ func fileError(path string, err error) error {
 		return &exit.Error{Op: "run", Path: path, What: "a new file cannot have a name that looks like an alias",
 			Do: "omit the suffix, and pass the mode with -m", Code: exit.NoInput, Err: err}
 	}
+	if name := filepath.Base(path); errors.Is(err, unix.EINVAL) && keyname.IsUnescaped(name) { // we cannot read the directory's set-up
+		return &exit.Error{Op: "run", Path: path, What: "a new file cannot have this name",
+			Do: "if it is an application's key, use the name of its file, " + keyname.Of(name), Code: exit.NoInput, Err: err}
+	}
 	return openError(path, err)
 }
 
@@ -296,6 +320,11 @@ func (o *options) lockDescriptor(arg string) error {
 		return exit.Usagef("run", "--adopt needs a descriptor without a lock, as from exec %d<FILE", fd)
 	}
 	if _, err := o.requestLock(fd, info); err != nil {
+		if errors.Is(err, unix.EINVAL) {
+			if misnamed := checkKeyName("/proc/self/fd/" + strconv.Itoa(fd)); misnamed != nil {
+				return misnamed
+			}
+		}
 		return o.requestError(exit.FD(fd), err)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/ioc"
 )

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"os"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/job"
@@ -30,9 +29,10 @@ type periodicJob struct {
 	argv     []string
 	calledAt time.Time // determines which period this call is for
 
-	lastRun job.Status  // as last read; a run without a result is running, unless it was killed
-	record  job.Record  // the record of this call's run
-	history job.History // the earlier runs
+	lastRun    job.Status  // as last read; a run without a result is running, unless it was killed
+	recentRuns job.History // as last read, including lastRun
+	record     job.Record  // the record of this call's run
+	history    job.History // the earlier runs
 	// unconfirmedValue is a value that this invocation tried to commit, without learning whether
 	// the commit succeeded. It is nil if there is no such value.
 	unconfirmedValue []byte
@@ -68,6 +68,13 @@ const (
 func (o *options) runOncePer(path string, argv []string) error {
 	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, calledAt: o.schedule.now()}
 	j.showsNotes = o.verbose || (!o.quiet && term.IsTerminal(unix.Stderr))
+	if start, isEarly := j.period.ImminentStart(j.calledAt); isEarly {
+		j.note("waiting for the period that starts at " + start.Format(time.TimeOnly))
+		time.Sleep(start.Sub(j.calledAt))
+		j.calledAt = start
+		commandStart = time.Now() // -n and -w limit only the wait for the lock
+	}
+
 	for {
 		var h acquiredLock
 		var binary string
@@ -144,10 +151,16 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	}
 
 	now := j.now()
-	j.lastRun = file.Status()
+	j.noteRuns(file)
 	if err := j.checkMayStart(file, now); err != nil {
 		return "", err
 	}
+	if err := j.checkRestore(fd); err != nil {
+		return "", err
+	}
+
+	// A hold may have created a key file, which would lose its history if someone empties it.
+	lockfile.Keep(h.path)
 
 	start := job.Start{StartTime: now.Truncate(time.Second), Host: hostName(j.path)}
 	if j.period.Between(j.calledAt, now) < 0 { // the clock was set back
@@ -180,6 +193,7 @@ func (j *periodicJob) acquire() (acquiredLock, error) {
 		return acquiredLock{}, err
 	}
 	defer unix.Close(fd)
+	j.path = resolveKey(j.path) // the messages advise commands that need the file's own name
 	if err := j.checkUnlocked(fd); err != nil {
 		return acquiredLock{}, err
 	}
@@ -230,6 +244,11 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 	return file, nil
 }
 
+func (j *periodicJob) noteRuns(file job.File) {
+	j.lastRun = file.Status()
+	j.recentRuns, _ = file.Runs() // without a history, the last run and the last success decide
+}
+
 // checkUnlocked reads the job's lock file without locking it, and returns an error if the job
 // should not be started. It may see stale data, so a nil result must be confirmed under the lock.
 //
@@ -242,7 +261,7 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 		return err
 	}
 	file.IsLocked = !file.IsInvalid
-	j.lastRun = file.Status()
+	j.noteRuns(file)
 	err = j.checkMayStart(file, j.now())
 	// A run's outcome is worth waiting for even after its period has ended.
 	mayWait := err == nil || (errors.Is(err, errPeriodOver) && j.lastRun.Outcome == job.Running)
@@ -271,7 +290,7 @@ func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
 			What: "the last start is recorded for " + start.StartTime.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
 			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
-	case periods < 0 && j.hasMissedPeriod(file, now):
+	case periods < 0 && j.hasMissedPeriod(now):
 		return errPeriodOver
 	case periods < 0, periods == 0 && !mayRepeat:
 		if !bytes.Equal(file.Value, j.unconfirmedValue) {
@@ -288,9 +307,8 @@ func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 // hasMissedPeriod reports whether the job was skipped in the period in which this process started.
 // With --retry-failed, a failed run counts as skipped too. The caller has found that the job has
 // already started in a later period.
-func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
-	runs, _ := file.Runs() // without a history, the last success decides
-	for _, r := range runs {
+func (j *periodicJob) hasMissedPeriod(now time.Time) bool {
+	for _, r := range j.recentRuns {
 		if j.period.Since(r.StartTime, j.calledAt) == 0 {
 			return j.retriesFailed && r.Outcome.IsFailure()
 		}
@@ -313,7 +331,7 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	case waiting.Limit > 0 && time.Since(commandStart) >= waiting.Limit:
 		return false
 	case errors.Is(err, errRunning):
-		j.note("waiting for the outcome of the run " + j.describeLastStart())
+		j.note("waiting for the outcome of the run " + j.describeStart(j.lastRun.Start))
 		return true
 	case errors.Is(err, errHeldDirectory):
 		j.note("waiting for the hold to end")
@@ -356,7 +374,7 @@ func isDaemonDown(err error) bool {
 }
 
 // notStartedError returns the final result of a `lockfs run --once-per` invocation that did not
-// start the command. The result is nil if the job was skipped because it has already run.
+// start the command. The result is nil if this period's run has succeeded or is still running.
 func (j *periodicJob) notStartedError(err error) error {
 	waiting, notStarted := j.options.waitFlags, j.argv[0]+" was not started"
 	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
@@ -364,9 +382,8 @@ func (j *periodicJob) notStartedError(err error) error {
 	case j.unconfirmedValue != nil:
 		return &exit.Error{Op: "run", Path: j.path, What: "the cluster has not confirmed the record of the start", Do: j.adviseOnUsedPeriod(), Code: exit.Lost}
 	case errors.Is(err, errHasRun), hasLostRace:
-		j.explainSkip()
 		j.warnUnlessWritable()
-		return nil
+		return j.skipResult()
 	case errors.Is(err, errPeriodOver) && j.retriesFailed:
 		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended without a successful run", Code: int(waiting.ConflictCode),
 			Do: notStarted + " here; see lockfs jobs --history"}
@@ -390,42 +407,8 @@ func (j *periodicJob) adviseOnUsedPeriod() string {
 	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: true >" + j.path
 }
 
-// explainSkip tells the user why the job was skipped. Normally the message appears only on a
-// terminal or with --verbose.
-//
-// If the job's lock file was last used with a different period, explainSkip prints a warning
-// regardless. Two jobs may be sharing the file, and the more frequent one would silently keep the
-// other from running.
-func (j *periodicJob) explainSkip() {
-	text := "skipped: the job was started " + j.describeLastStart()
-	switch last := j.lastRun; {
-	case last.Period != "" && last.Period != j.period.String():
-		output.Linef(os.Stderr, "lockfs: run %s: %s, but with the period %s, not %v; give each job a file of its own", j.path, text, last.Period, j.period)
-		return
-	case last.Outcome == job.OK:
-		text += ", and succeeded"
-	case last.Outcome == job.Failed:
-		text += fmt.Sprintf(", and failed with exit code %d", *last.ExitCode)
-	case last.Outcome == job.Interrupted:
-		text += ", and was interrupted"
-	}
-	j.note(text + "; to allow another run: true >" + j.path)
-}
-
-// warnUnlessWritable tells a user who could never run the job. As long as another host is always
-// first, nothing else would show that this one is no fallback.
-func (j *periodicJob) warnUnlessWritable() {
-	const warning = "lockfs: run %s: the job was skipped, but this user could never run it: %s"
-	switch err := unix.Faccessat(unix.AT_FDCWD, j.path, unix.W_OK, unix.AT_EACCESS); {
-	case errors.Is(err, unix.EACCES):
-		output.Linef(os.Stderr, warning, j.path, "that requires write permission; "+control.DescribeAccess(j.path))
-	case errors.Is(err, unix.EROFS):
-		output.Linef(os.Stderr, warning, j.path, "the mount is read-only")
-	}
-}
-
-func (j *periodicJob) describeLastStart() string {
-	return "on " + j.lastRun.Host + " at " + j.lastRun.StartTime.In(j.zone).Format(time.DateTime)
+func (j *periodicJob) describeStart(s job.Start) string {
+	return "on " + s.Host + " at " + s.StartTime.In(j.zone).Format(time.DateTime)
 }
 
 // note prints a progress message, unless it repeats the last one. Under cron, any output causes an

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -26,6 +26,10 @@ type options struct {
 	owner       holdOwner
 	ttl         time.Duration
 	slots       int // --slots; 0 if it is not given
+
+	// releasesOnSuccess is set for --adopt with a command and without --persistent. The lock then
+	// stays persistent while the command runs, so that no failure can free it.
+	releasesOnSuccess bool
 
 	schedule      schedule
 	outage        outageTolerance
@@ -77,6 +81,9 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	}
 
 	hasCommand := o.shell != nil || len(rest) > 0
+	if err := o.checkAdoption(hasCommand); err != nil {
+		return nil, err
+	}
 	if err := o.checkMaxOutage(hasCommand); err != nil {
 		return nil, err
 	}
@@ -149,6 +156,9 @@ func (o *options) lockRequest() ioc.Request {
 	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waitFlags.remaining(), TTL: o.ttl}
 	if !o.schedule.period.IsZero() && !o.noFork {
 		r.Flags |= ioc.IvClose // if the run records no result, it counts as interrupted
+	}
+	if o.releasesOnSuccess {
+		r.Flags |= ioc.Persistent
 	}
 	if o.waitFlags.NoWait {
 		r.Flags, r.Wait = r.Flags|ioc.NoQueue, 0

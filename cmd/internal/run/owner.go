@@ -4,8 +4,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
@@ -21,18 +19,13 @@ import (
 // maxOwner is the maximum length of a hold's owner (--owner), in bytes.
 const maxOwner = 64
 
-var (
-	errOwnerUnsupported = errors.New("the daemon is too old for --owner and LOCKFS_OWNER")
-	errOtherMode        = errors.New("you already hold it in a different mode")
-)
+var errOtherMode = errors.New("you already hold it in a different mode")
 
 // holdOwner is the value of --owner or LOCKFS_OWNER, which determines which holds belong to the
 // caller.
 type holdOwner struct {
 	name    string // empty if there is no owner
 	hasFlag bool
-
-	adoptable []control.Lock // the file's holds just before adopt, saved for restoreHold
 }
 
 func (w *holdOwner) register(f *pflag.FlagSet, usage string) {
@@ -68,19 +61,12 @@ func (w *holdOwner) callHoldOp(fd int, t ioc.Terms) error {
 		t.Flags |= ioc.HasOwner
 	}
 	_, err := ioc.CallTerms(fd, t)
-	if w.name != "" && (errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTTY)) {
-		return errOwnerUnsupported
-	}
 	return err
 }
 
 // adopt is like ioc.Lock, for a request with the Adopt flag. If --owner or LOCKFS_OWNER is set, it
 // adopts only that owner's hold, and fails with ENOKEY if there is none.
 func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
-	if r.Flags&ioc.Persistent == 0 {
-		file, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // on error, no holds are listed
-		_, w.adoptable = listHolds(file)
-	}
 	if w.name == "" {
 		return ioc.Lock(fd, r)
 	}
@@ -104,36 +90,6 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	}
 	r.Token = held.Token
 	return r, err
-}
-
-// restoreHold undoes the adoption of an orphan lock, for use when the command fails to start.
-// Adoption turns an orphan into an ordinary lock, so restoreHold makes the lock persistent again.
-// For a hold, it also restores the owner, note and expiry time. Otherwise the hold would never
-// expire.
-func (w *holdOwner) restoreHold(h acquiredLock) error {
-	_, remaining := listHolds(h.path)
-	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {
-		return l.HoldOwner() == w.name && l.Mode == h.mode && !slices.ContainsFunc(remaining, l.IsSameLock)
-	})
-
-	r := ioc.Request{Mode: uint32(h.mode), TTL: ioc.Forever}
-	if i < 0 && w.name == "" {
-		r.Flags = ioc.Persistent
-	}
-	if _, err := ioc.Convert(h.fd, r); err != nil || r.Flags != 0 {
-		return err
-	}
-
-	var was control.Fields // empty where holds cannot be listed, as in a container
-	if i >= 0 {
-		was = w.adoptable[i].Fields
-	}
-	t := ioc.Terms{Op: ioc.SetTerms, Note: state.HoldLabel{Owner: w.name, SudoUser: was.Get("sudo-user"), Note: was.Get("note")}.String()}
-	if end := control.ParseTime(was.Get("ends")); !end.IsZero() {
-		t.Time = min(max(time.Until(end), 1), ioc.MaxTime)
-	}
-	_, err := ioc.CallTerms(h.fd, t)
-	return err
 }
 
 // listHolds returns the holds on a lock file. The list is empty if they cannot be read.

@@ -6,11 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -38,29 +35,16 @@ func pathInMount(path string) (string, error) {
 	return abs, nil
 }
 
-// warnOfMissingDirectory warns if run is about to create a file for a path that ends with a slash.
-// That is no error, because scripts may rely on the file.
-func (o *options) warnOfMissingDirectory(path string) {
-	createsFile := o.slots == 0 && !o.isAdoption()
-	if !createsFile || !isSpelledAsDirectory(path) {
-		return
-	}
-	file, err := pathInMount(path)
-	if err != nil {
-		return
-	}
-	_, err = os.Stat(file)
-	if errors.Is(err, os.ErrNotExist) && unix.Access(filepath.Dir(file), unix.W_OK) == nil {
-		output.Linef(os.Stderr, "lockfs: run %s: there is no such directory, so this creates and locks a regular file; "+
-			"to lock a directory, create it first with mkdir; otherwise, omit the slash", path)
-	}
+func isMissing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, os.ErrNotExist)
 }
 
 // missingTarget returns the target of a dangling symbolic link, which is the file that opening the
 // link with O_CREAT would create.
 func missingTarget(link string) (target string, ok bool) {
 	// ENOENT shows that the kernel would follow the link, and that there is no loop.
-	if _, err := os.Stat(link); !errors.Is(err, os.ErrNotExist) {
+	if !isMissing(link) {
 		return "", false
 	}
 	target, err := os.Readlink(link)

@@ -8,9 +8,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 func (o *options) isPersistent() bool { return o.request.Bits()&ioc.Persistent != 0 }
@@ -35,13 +37,25 @@ func (o *options) checkPersistence() error {
 	return nil
 }
 
+// checkAdoption sets o.releasesOnSuccess, and rejects the flags that conflict with it.
+func (o *options) checkAdoption(hasCommand bool) error {
+	o.releasesOnSuccess = o.isAdoption() && !o.isPersistent() && hasCommand
+	switch {
+	case o.releasesOnSuccess && o.ttl != 0:
+		return exit.Usagef("run", "an adopted lock stays until CMD succeeds, so it has no time to live: omit --ttl, and run CMD under timeout(1)")
+	case o.releasesOnSuccess && o.noFork:
+		return exit.Usagef("run", "--no-fork leaves no process to release an adopted lock when CMD succeeds: omit it, or add --persistent")
+	}
+	return nil
+}
+
 // requestError returns the error for a request or adoption that was not granted.
 func (o *options) requestError(path string, err error) error {
 	e := exit.Of("run", path, err)
 	switch {
 	case errors.Is(err, errCancelled), o.isQuietIfBusy && isBusy(err):
 		return err
-	case errors.Is(err, errOwnerUnsupported), o.isAdoption() && errors.Is(err, unix.EIO):
+	case o.isAdoption() && errors.Is(err, unix.EIO):
 		return holdError(path, err)
 	case o.isAdoption() && isNoHold(err):
 		return o.owner.nothingToAdopt(path, err)
@@ -59,27 +73,39 @@ func (o *options) requestError(path string, err error) error {
 	case o.isPersistent() && errors.Is(err, unix.EACCES):
 		e.What = "no permission"
 		e.Do = cmp.Or(permissionAdvice(path), "a persistent lock needs write permission, in every mode")
+	case errors.Is(err, unix.EACCES) && o.requestedMode() == queue.PR && control.IsLockFile(path):
+		e.Do = cmp.Or(permissionAdvice(path), "a shared lock on a directory keeps all writers out, so it needs write permission")
 	default:
 		return o.waitFlags.Error(o.commandName, path, err)
 	}
 	return e
 }
 
-// undoPersistence reverts the effect of --adopt or --persistent when the command fails to start.
-// Once the descriptor is closed, an adopted lock becomes an orphan again, and a new lock is
-// released.
+// undoPersistence reverts the effect of --persistent when the command fails to start. Once the
+// descriptor is closed, a new lock is released, and an adopted one becomes an orphan again.
 func (o *options) undoPersistence(h acquiredLock) {
 	isAdopted := o.isAdoption() || h.events.IsAdopted()
-	if isAdopted == o.isPersistent() {
+	if isAdopted || !o.isPersistent() {
 		return
 	}
-	_, err := WithSignalsBlocked(func() (any, error) {
-		if isAdopted {
-			return nil, o.owner.restoreHold(h)
-		}
-		return nil, ioc.EndPersistence(h.fd)
-	})
-	if err != nil {
+	if err := endPersistence(h.fd); err != nil {
 		output.Linef(os.Stderr, "lockfs: run %s: cannot leave the lock as it was: %v; see lockfs ls", h.path, err)
 	}
+}
+
+// releaseAdoptedLock turns h into an ordinary lock after its command has succeeded, so that it ends
+// with its last descriptor.
+func releaseAdoptedLock(h acquiredLock, program string) error {
+	err := endPersistence(h.fd)
+	if err == nil || errors.Is(err, unix.EINVAL) { // EINVAL: the command has released it
+		return nil
+	}
+	return &exit.Error{Op: "run", Path: h.path, Code: exit.Lost, Err: err,
+		What: program + " has succeeded, but the release of the lock was not confirmed",
+		Do:   "if lockfs ls still shows it, adopt it again"}
+}
+
+func endPersistence(fd int) error {
+	_, err := WithSignalsBlocked(func() (any, error) { return nil, ioc.EndPersistence(fd) })
+	return err
 }

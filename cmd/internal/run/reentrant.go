@@ -56,7 +56,7 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	}
 
 	copies := copyEnclosingDescriptors()
-	fd, err := o.findCoveringLock(path, append(descriptors, copies...))
+	fd, err := o.findCoveringLock(resolveKey(path), append(descriptors, copies...))
 	for _, c := range copies {
 		if c != fd {
 			unix.Close(c)

@@ -157,7 +157,7 @@ var requestFlags = [...]struct {
 	{ioc.AltCW, "altcw", true, "take CW if the requested mode cannot be granted immediately"},
 	{ioc.NoBAST, "nobast", true, "do not send blocking notices for this lock"},
 	{ioc.Persistent, "persistent", true, "keep the lock as an orphan lock after its process exits"},
-	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode"},
+	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode, and release it if CMD succeeds"},
 }
 
 // Register adds the flags for a new lock request to fs. If conversion is true, it adds the flags
@@ -193,7 +193,7 @@ var Modes = []string{"nl", "cr", "cw", "pr", "pw", "ex"}
 // ordinary permission bits. Otherwise it returns "".
 func permissionAdvice(path string) string {
 	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && control.IsLockFile(path) {
-		return "on a sticky directory, other users count as readers: they can take at most NL, CR and PR, no persistent lock, and no lock at all if " +
+		return "on a sticky directory, other users count as readers: they can take at most NL and CR, no persistent lock, and no lock at all if " +
 			state.XattrReaderLocks + " is 0; use a subdirectory"
 	}
 

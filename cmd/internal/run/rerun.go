@@ -16,7 +16,7 @@ import (
 // If that name is a symbolic link, LOCKFS_PATH names its target (see pathForSuffixes). The test then
 // fails under the lock too, and the script calls `lockfs run` a second time. That call could only
 // wait for itself, so it runs the script under the lock that is already held, and gives it the name
-// that it is looking for.
+// that it is looking for. The same goes for a key, because LOCKFS_PATH names the key's file.
 
 // linkOfRerun returns the lock's absolute name if this process is such a second call. It must be
 // the enclosing run's command itself, so that no other process can get in with it.
@@ -25,11 +25,15 @@ func (o *options) linkOfRerun(path string) (link string, isRerun bool) {
 	if held == "" || os.Getenv("LOCKFS_MODE") != o.requestedMode().String() {
 		return "", false
 	}
-	link, err := lockFileOf(path)
-	if err != nil || link == held || pathForSuffixes(link) != held {
+	file, err := lockFileOf(path)
+	if err != nil || pathForSuffixes(file) != held {
 		return "", false
 	}
-	return link, o.repeatsEnclosingRun()
+	link = file
+	if abs, err := pathInMount(path); err == nil && resolveKey(abs) != abs {
+		link = abs
+	}
+	return link, link != held && o.repeatsEnclosingRun()
 }
 
 // repeatsEnclosingRun reports whether the command of a `lockfs run` has replaced itself with the

@@ -44,6 +44,8 @@ func FuzzParseWait(f *testing.F) {
 func TestJobNameShowsNoArgument(t *testing.T) {
 	for command, want := range map[string]string{
 		"/usr/bin/backup --password x": "backup", " backup|gzip": "sh", "PASSWORD=x backup": "sh", `"my backup"`: "sh", "": "sh",
+		"cd dir && ./migrate.sh x": "migrate.sh", "set -e; cd /a\nexec backup x": "backup", `cd "a; secret" && backup`: "sh",
+		"setup x; backup": "setup",
 	} {
 		if got := jobName([]string{"/bin/sh", "-c", command}, true); got != want {
 			t.Errorf("-c %q is named %q, want %q", command, got, want)
@@ -93,6 +95,10 @@ func TestCommandLine(t *testing.T) {
 		{args: "--once-per 1d --retry-failed --on-loss ignore /l/a true", fails: true},
 		{args: "--once-per 1d --overdue-after 4 /l/a true", fails: true},
 		{args: "--once-per 5m --starting-at 00:02 /l/a true", fails: true},
+		{args: "--adopt --ttl 1s /l/a true", fails: true},
+		{args: "--adopt --ttl 1s 9", mode: queue.EX},
+		{args: "--adopt -F /l/a true", fails: true},
+		{args: "--adopt --persistent -F /l/a true", argv: "true", mode: queue.EX},
 		{args: "--retry-failed /l/a true", fails: true},
 		{args: "--max-outage 10m --once-per 1d /l/a true", argv: "true", mode: queue.EX},
 		{args: "--max-outage 1d -s /l/a true", argv: "true", mode: queue.PR},

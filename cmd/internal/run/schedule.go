@@ -2,7 +2,6 @@ package run
 
 import (
 	"errors"
-	"os"
 	"strings"
 	"time"
 	"unicode"
@@ -10,9 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd/job"
 )
@@ -80,12 +78,10 @@ func (o *options) checkSchedule(hasCommand bool) error {
 // resolveCalendar loads the time zone and applies --starting-at.
 func (s *schedule) resolveCalendar() (err error) {
 	s.zone, err = period.Zone()
-	switch {
-	case err != nil && s.startingAt != nil:
-		return exit.Usagef("run", "%v, which --starting-at needs: correct the name, or install tzdata", err)
-	case err != nil:
-		output.Linef(os.Stderr, "lockfs: run: %v, so the period follows %s; correct the name, or install tzdata", err, s.now().Format("MST"))
-	case s.startingAt != nil:
+	if err != nil {
+		return &exit.Error{Op: "run", What: err.Error(), Do: "correct the name, because --once-per follows that zone", Code: exit.Usage}
+	}
+	if s.startingAt != nil {
 		s.period, err = s.period.StartingAt(*s.startingAt)
 		if err != nil {
 			return exit.Usagef("run", "--starting-at %q: %v", *s.startingAt, err)

@@ -92,9 +92,6 @@ func (o *options) slotError(dir string, err error) error {
 	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy:
 		return &exit.Error{Op: "run", Path: dir, What: "the slot of this host is still in use, or in its lock delay", Code: exit.Busy, Err: err,
 			Do: "see lockfs why, and try again"}
-	case (o.isPersistent() || o.isAdoption()) && errors.Is(err, unix.EINVAL):
-		return &exit.Error{Op: "run", Path: dir, What: "the daemon does not support persistent slots", Code: exit.Refused, Err: err,
-			Do: "upgrade it to version 0.4 or later with lockfs reload"}
 	case errors.As(err, &count):
 		return &exit.Error{Op: "run", Path: dir, What: count.Error(), Code: exit.Usage,
 			Do: fmt.Sprintf("pass --slots %d, or ask its owner to change it: setfattr -n %s -v %d %s", count.Actual, state.XattrSlots, o.slots, dir)}

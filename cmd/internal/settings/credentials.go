@@ -109,6 +109,6 @@ func (o *Options) ClusterConfig(c Credentials, version string) cluster.Config {
 		TLS: c.tls, GossipKeys: c.gossipKeys, Secrets: c.Secrets.Fingerprints(), OwnUserOnly: c.tls == nil && !o.Insecure,
 		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VotePreference(o.Vote), Zone: o.Zone, Reset: o.Reset,
 		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout, OpTimeout: o.OpTimeout, Version: version,
-		Witness: o.Witness, Transient: o.Transient, Machine: machineUUID(), Moved: o.Moved,
+		Witness: o.Witness, Transient: o.Transient, Machine: machineUUID(), Moved: o.Moved, AllowSecondCluster: o.AllowSecondCluster,
 	}
 }

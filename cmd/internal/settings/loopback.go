@@ -20,7 +20,7 @@ func (o *Options) checkNewHostReachable() error {
 // CheckReachable returns an error if this host would advertise a loopback address although --join
 // names another machine. Hosts configured like that never find each other, and lockfs init would
 // create a separate cluster on each. For an existing member, callers only log the error as a
-// warning, because earlier versions accepted such settings.
+// warning, because that host already has its cluster.
 func (o *Options) CheckReachable() error {
 	flag, own := "bind", cmp.Or(o.Advertise, o.Bind)
 	if o.Advertise != "" {

@@ -34,6 +34,8 @@ type Network struct {
 	Reset       bool
 	Moved       string
 
+	AllowSecondCluster bool
+
 	SecretFile    string
 	TLS           cert.Files
 	GossipKeyFile string
@@ -72,6 +74,8 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.StringVar(&n.Moved, "moved", "",
 		"confirm that this voter was moved to the machine with this `UUID` and that the original is gone for good; \"always\" trusts any machine")
 	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (command line only)")
+	f.BoolVar(&n.AllowSecondCluster, cluster.AllowSecondClusterFlag, false,
+		"start a new or restored cluster although another one may grant the same locks (command line only)")
 }
 
 // maxZone is the maximum length of a zone name, which has to fit in the few hundred bytes of

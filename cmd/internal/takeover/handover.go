@@ -64,6 +64,10 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 		_ = c.Send(Handover{Failed: reason}) // err is returned either way
 		return err
 	}
+	if err := a.Node.CheckReloadSpeed(r.Version); err != nil {
+		_ = c.Send(Handover{Failed: err.Error()}) // err is returned either way
+		return err
+	}
 	if err := a.Fence.AwaitGuard(); err != nil {
 		_ = c.Send(Handover{Failed: err.Error()}) // err is returned either way
 		return err
@@ -79,7 +83,7 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 		_ = c.Send(Handover{Failed: err.Error()}) // err is returned either way
 		return err
 	}
-	return a.pauseAndCommit(c, r, answer.Format, sent)
+	return a.pauseAndCommit(c, r, sent)
 }
 
 // pauseAndCommit performs the final step of a reload, which cannot be undone once it succeeds. It
@@ -89,7 +93,7 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 //
 // If pauseAndCommit returns an error, the reload has not happened, and this daemon has resumed
 // serving.
-func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
+func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, sent *state.View) error {
 	limit := a.pauseTimeout()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -102,7 +106,7 @@ func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint
 		return err
 	}
 
-	err := a.sendHandover(c, format, sent, since)
+	err := a.sendHandover(c, sent, since)
 	if err == nil {
 		err = awaitReport(c)
 	}
@@ -131,7 +135,7 @@ func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint
 	a.Host.Abandon()
 	a.Log.Info("the new daemon has taken over; this one is exiting", "version", r.Version, "pid", c.PeerPID())
 	a.source.successor = c.PeerPID()
-	a.AnnounceSuccessor(c.PeerPID(), r.FeedsWatchdog)
+	a.AnnounceSuccessor(c.PeerPID())
 	close(a.source.done)
 	return nil
 }
@@ -195,7 +199,7 @@ func awaitReport(c *socket.Conn) error {
 // sendHandover exports the suspended host and mounts, and sends them to the new daemon. That daemon
 // already has the state as of the given view, so only later log entries are included. The since
 // parameter is the time at which the mounts were suspended, in CLOCK_BOOTTIME nanoseconds.
-func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
+func (a *handoverAttempt) sendHandover(c *socket.Conn, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}
 	clock := a.Node.ReadClock()
@@ -233,5 +237,5 @@ func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *stat
 	h.MemoryLimit = ledger.Limit()
 	h.Memory = ledger.ByUser()
 	h.RemovedValues = ledger.KindByUser(memory.RemovedValues)
-	return h.send(c, format, devices)
+	return h.send(c, devices)
 }

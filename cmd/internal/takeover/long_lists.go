@@ -2,12 +2,8 @@ package takeover
 
 import "github.com/lockfs/lockfs/cmd/internal/socket"
 
-// firstFormatWithLists is the first Format in which a handover's long lists are sent after the
-// handover itself, with one message per element. Small messages save memory, because encoding/gob
-// makes several copies of each message.
-const firstFormatWithLists = 2
-
-// A longList is a slice field of a Handover that is sent separately, element by element.
+// A longList is a slice field of a Handover that is sent separately, element by element. Small
+// messages save memory, because encoding/gob makes several copies of each message.
 type longList interface {
 	// detach clears this field of the Handover, so that the Handover is encoded without it. The
 	// returned function queues the removed elements on a connection to the new daemon.
@@ -16,9 +12,9 @@ type longList interface {
 }
 
 // longLists returns the slice fields of h that are sent after the Handover message instead of
-// inside it, in wire order. Which fields those are depends on the given protocol format.
-func (h *Handover) longLists(format uint32) (lists []longList) {
-	if format < firstFormatWithLists || h.Failed != "" {
+// inside it, in wire order.
+func (h *Handover) longLists() (lists []longList) {
+	if h.Failed != "" {
 		return nil
 	}
 	for i := range h.Mounts {
@@ -30,9 +26,9 @@ func (h *Handover) longLists(format uint32) (lists []longList) {
 
 // send sends the handover along with its mounts' FUSE devices. It clears the fields that it sends
 // separately (see longList), so h must not be reused.
-func (h *Handover) send(c *socket.Conn, format uint32, devices []int) error {
+func (h *Handover) send(c *socket.Conn, devices []int) error {
 	var rest []func(*socket.Conn) error
-	for _, list := range h.longLists(format) {
+	for _, list := range h.longLists() {
 		rest = append(rest, list.detach())
 	}
 	if err := c.Send(h, devices...); err != nil {
@@ -46,13 +42,12 @@ func (h *Handover) send(c *socket.Conn, format uint32, devices []int) error {
 	return c.Flush()
 }
 
-// Receive reads a handover in the format given by Response.Format. The mounts' FUSE devices are
-// then available from c.TakeFiles.
-func (h *Handover) Receive(c *socket.Conn, format uint32) error {
+// Receive reads a handover. The mounts' FUSE devices are then available from c.TakeFiles.
+func (h *Handover) Receive(c *socket.Conn) error {
 	if err := c.Receive(h); err != nil {
 		return err
 	}
-	for _, list := range h.longLists(format) {
+	for _, list := range h.longLists() {
 		if err := list.receive(c); err != nil {
 			return err
 		}

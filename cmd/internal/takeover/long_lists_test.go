@@ -16,22 +16,20 @@ func TestHandoverArrivesWithFewCopiesOfItsValues(t *testing.T) {
 		files[i] = fs.FileHandover{ID: uint64(i), Handle: &fs.HandleHandover{Batch: &fs.BatchHandover{Data: value}}}
 	}
 	sender, receiver := connectedPair(t)
-	for format := uint32(1); format <= Format; format++ {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		sent, got := make(chan error, 1), new(Handover)
-		go func() { sent <- (&Handover{Mounts: []fs.Handover{{}, {Files: files}}}).send(sender, format, nil) }()
-		if err := errors.Join(got.Receive(receiver, format), <-sent); err != nil {
-			t.Fatal(err)
-		}
-		runtime.ReadMemStats(&after)
-		if len(got.Mounts) != 2 || !reflect.DeepEqual(got.Mounts[1].Files, files) {
-			t.Errorf("format %d: the received files differ from those sent", format)
-		}
-		// The receiver needs one copy to read each message, and one to keep.
-		if copies := (after.TotalAlloc - before.TotalAlloc) / uint64(len(files)*len(value)); format == Format && copies > 2 {
-			t.Errorf("the values were copied %d times, want at most 2", copies)
-		}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	sent, got := make(chan error, 1), new(Handover)
+	go func() { sent <- (&Handover{Mounts: []fs.Handover{{}, {Files: files}}}).send(sender, nil) }()
+	if err := errors.Join(got.Receive(receiver), <-sent); err != nil {
+		t.Fatal(err)
+	}
+	runtime.ReadMemStats(&after)
+	if len(got.Mounts) != 2 || !reflect.DeepEqual(got.Mounts[1].Files, files) {
+		t.Error("the received files differ from those sent")
+	}
+	// The receiver needs one copy to read each message, and one to keep.
+	if copies := (after.TotalAlloc - before.TotalAlloc) / uint64(len(files)*len(value)); copies > 2 {
+		t.Errorf("the values were copied %d times, want at most 2", copies)
 	}
 }
 

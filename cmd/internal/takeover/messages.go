@@ -32,7 +32,7 @@ type Request struct {
 	Mounts  []MountName
 
 	Instance      string // see settings.Options
-	FeedsWatchdog bool   // it feeds systemd's watchdog
+	FeedsWatchdog bool   // always set; without it, version 0.12 turns systemd's watchdog off
 }
 
 // MountName identifies a mount by its mount view and mount point.
@@ -61,7 +61,7 @@ type Response struct {
 	Version string
 	Name    string // the host's name
 	Host    string // the host's ID
-	Cluster string // the cluster ID; empty before version 0.4
+	Cluster string // the cluster ID
 	Secrets string // fingerprints of the host's secrets
 }
 
@@ -105,21 +105,16 @@ type Handover struct {
 	PausedSince int64    // when the pause started, in CLOCK_BOOTTIME nanoseconds
 	Former      []string // the --instance IDs that have already handed over
 	// Clock is the value of the state's clock. ClockSeenAt is a time, measured by CLOCK_BOOTTIME,
-	// at which the clock had already reached that value. Daemons older than version 0.7 leave both
-	// at 0.
+	// at which the clock had already reached that value.
 	Clock, ClockSeenAt time.Duration
 
 	MemoryLimit   quota.Limit    // the old daemon's limit on client memory
-	Memory        map[uint32]int // client memory in use, by UID; nil before version 0.4
+	Memory        map[uint32]int // client memory in use, by UID
 	RemovedValues map[uint32]int // client memory used for removed files, by UID
 }
 
-// ClockReading returns the old daemon's last reading of the state's clock, or the zero value if it
-// sent none.
+// ClockReading returns the old daemon's last reading of the state's clock.
 func (h *Handover) ClockReading() cluster.ClockReading {
-	if h.ClockSeenAt == 0 {
-		return cluster.ClockReading{}
-	}
 	age := boottime.Now() - h.ClockSeenAt // read first, so that a delay can only make SeenAt later
 	return cluster.ClockReading{Value: h.Clock, SeenAt: time.Now().Add(-age)}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster"
 )
 
 // checkRequest decides whether the new daemon with the given PID may take over, and returns the
@@ -28,16 +30,13 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 	case a.IsOutsideService(pid):
 		answer.Refused = "the running daemon is a systemd service, and systemd could neither monitor nor stop a daemon outside the service"
 		answer.Do = "run lockfs reload or systemctl reload lockfs"
-	case r.Format == 0:
+	case cluster.IsTooOld(r.Version):
 		answer.Refused = "version " + r.Version + " cannot take over from version " + a.Version
-		answer.Do = "restart the daemon"
+		answer.Do = "downgrade to " + cluster.OldestVersion + " first, on every host"
 	case r.Level < level:
 		answer.Refused = fmt.Sprintf("version %s reads format level %d, and the cluster has level %d, which version %s reads", r.Version, r.Level,
 			level, a.Version)
 		answer.Do = "install a version that reads it; hosts can no longer be downgraded"
-	case a.Secrets != "" && r.Level < firstLevelWithSecrets:
-		answer.Refused = "version " + r.Version + " does not support secrets, and could not connect to the cluster"
-		answer.Do = "install version 0.4 or a later one"
 	case a.Options.Witness != (len(r.Mounts) == 0):
 		answer.Refused = "a reload cannot change the witness setting"
 		answer.Do = "restart the daemon"
@@ -69,7 +68,3 @@ func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	}
 	return "", ""
 }
-
-// firstLevelWithSecrets is the format level that was introduced in the same release as
-// --secret-file. A daemon that cannot read this level does not support the flag.
-const firstLevelWithSecrets = 4

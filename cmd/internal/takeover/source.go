@@ -31,7 +31,7 @@ type Daemon struct {
 	// is not part of that service.
 	IsOutsideService func(pid int) bool
 	// AnnounceSuccessor tells the service manager which process has taken over.
-	AnnounceSuccessor func(pid int, feedsWatchdog bool)
+	AnnounceSuccessor func(pid int)
 }
 
 // A Source is the old daemon's side of a reload. It lets at most one new daemon take over.

@@ -8,15 +8,22 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"time"
 )
 
-// Image is a container image that contains only the lockfs binary, and mounts /locks by default.
+// licenseDir is the directory in which the packages install the licenses, too.
+const licenseDir = "usr/share/doc/lockfs/"
+
+// Image is a container image that contains only the lockfs binary and its licenses, and mounts
+// /locks by default.
 type Image struct {
-	Name    string // NAME:TAG
-	Arch    string // as in GOARCH
-	Time    time.Time
-	Program []byte
+	Name     string // NAME:TAG
+	Arch     string // as in GOARCH
+	Time     time.Time
+	Program  []byte
+	Licenses map[string][]byte // the files of licenseDir, by name
 }
 
 // The media types of the OCI image specification.
@@ -90,14 +97,21 @@ func (i Image) config(diffID string) object {
 func (i Image) rootFiles() ([]byte, error) {
 	b := &bytes.Buffer{}
 	a := &archive{tar: tar.NewWriter(b), time: i.Time}
-	for _, dir := range []string{"locks/", "usr/", "usr/bin/", "var/", "var/lib/", "var/lib/lockfs/"} {
+	dirs := []string{
+		"locks/", "usr/", "usr/bin/", "usr/share/", "usr/share/doc/", licenseDir, "var/", "var/lib/", "var/lib/lockfs/",
+	}
+	for _, dir := range dirs {
 		a.add(&tar.Header{Typeflag: tar.TypeDir, Name: dir, Mode: 0o755}, nil)
 	}
 	a.add(&tar.Header{Typeflag: tar.TypeReg, Name: "usr/bin/lockfs", Mode: 0o755}, i.Program)
+	for _, name := range slices.Sorted(maps.Keys(i.Licenses)) {
+		a.addFile(licenseDir+name, i.Licenses[name])
+	}
 	if a.err != nil {
 		return nil, a.err
 	}
-	return b.Bytes(), a.tar.Close()
+	err := a.tar.Close()
+	return b.Bytes(), err
 }
 
 // archive writes files to a tar archive. It stores the first error in its err field, and ignores

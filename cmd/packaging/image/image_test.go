@@ -12,9 +12,10 @@ import (
 )
 
 // TestImageDigestsResolveToBinary checks that following the digests from the image's index, as a
-// container engine does, leads to the lockfs binary.
+// container engine does, leads to the lockfs binary and its licenses.
 func TestImageDigestsResolveToBinary(t *testing.T) {
 	i := Image{Name: "lockfs:1.2.3", Arch: "arm64", Time: time.Unix(1766000000, 0).UTC(), Program: []byte("the program")}
+	i.Licenses = map[string][]byte{"copyright": []byte("ours"), "third-party-licenses.txt": []byte("theirs")}
 	var first, second bytes.Buffer
 	if err := errors.Join(i.Write(&first), i.Write(&second)); err != nil {
 		t.Fatal(err)
@@ -59,8 +60,19 @@ func TestImageDigestsResolveToBinary(t *testing.T) {
 	if config.Architecture != i.Arch || len(config.RootFS.DiffIDs) != 1 || config.RootFS.DiffIDs[0] != digest(layer) {
 		t.Errorf("the configuration is %+v, and the layer has the digest %s", config, digest(layer))
 	}
-	if program := readTar(t, bytes.NewReader(layer))["usr/bin/lockfs"]; !bytes.Equal(program, i.Program) {
-		t.Errorf("usr/bin/lockfs = %q, want %q", program, i.Program)
+	const blockSize = 512
+	if len(layer)%blockSize != 0 || !bytes.HasSuffix(layer, make([]byte, 2*blockSize)) {
+		t.Errorf("the layer has %d bytes, and does not end with the two empty blocks of a tar archive", len(layer))
+	}
+	root := readTar(t, bytes.NewReader(layer))
+	for path, want := range map[string]string{
+		"usr/bin/lockfs":                                "the program",
+		"usr/share/doc/lockfs/copyright":                "ours",
+		"usr/share/doc/lockfs/third-party-licenses.txt": "theirs",
+	} {
+		if got := string(root[path]); got != want {
+			t.Errorf("%s = %q, want %q", path, got, want)
+		}
 	}
 }
 

@@ -1,23 +1,29 @@
-// Image builds a container image that contains only the lockfs binary. It needs no container
-// engine.
+// Image builds a container image that contains only the lockfs binary and its licenses. It needs no
+// container engine.
 //
 // The output is an OCI image layout, which podman load reads. It also includes the manifest.json
 // that docker load needs.
 //
-//	image --arch amd64 --name lockfs:0.4.0 --time 1766000000 --out lockfs.tar build/lockfs
+//	image --arch amd64 --name lockfs:0.4.0 --time 1766000000 --license LICENSE --out lockfs.tar build/lockfs
 package main
 
 import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 )
 
 func main() {
-	var i Image
+	i := Image{Licenses: map[string][]byte{}}
 	flag.StringVar(&i.Arch, "arch", "", "the program is for `GOARCH`")
 	flag.StringVar(&i.Name, "name", "", "call the image `NAME:TAG`")
+	flag.Func("license", "copy `FILE` to /"+licenseDir+"; may be repeated", func(path string) error {
+		text, err := os.ReadFile(path)
+		i.Licenses[filepath.Base(path)] = text
+		return err
+	})
 	seconds := flag.Int64("time", 0, "date all files `SECONDS` after 1970")
 	out := flag.String("out", "", "write the image to `FILE`")
 	flag.Parse()

@@ -14,10 +14,6 @@ esac
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
-# Versions that predate locks.mount enabled the service only for multi-user.target.
-if [ "$(systemctl is-enabled lockfs.service 2>/dev/null)" = enabled ]; then
-	systemctl --quiet enable lockfs.service || true
-fi
 [ -n "$upgraded" ] || exit 0
 if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; then # a witness has no mount
 	reload='systemctl reload lockfs'
@@ -42,6 +38,7 @@ fi
 cat >&2 <<END
 lockfs: the previous version is still running, because "$reload" failed with the error above.
 Fix the problem and run the command again, passing the daemon's --data-dir or --config if needed.
-Alternatively, restart the daemon, which releases its locks.
+If it says to upgrade to an earlier version first, install that one now: this version cannot start
+next to older hosts. Otherwise, you can also restart the daemon, which releases its locks.
 END
 exit 0

@@ -10,14 +10,28 @@ data=/var/lib/lockfs
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
-[ "$1" = purge ] || exit 0
+# The daemon has made its mount point immutable. lsattr fails on a lockfs mount.
+is_protected() { lsattr -d /locks 2>/dev/null | grep -q '^[^ ]*i'; }
+case "$1" in
+purge) ;;
+remove | 0)
+	if is_protected; then
+		echo 'lockfs: /locks stays immutable, so that no job locks a local file there. To reuse it, run "chattr -i /locks".' >&2
+	fi
+	exit 0
+	;;
+*) exit 0 ;;
+esac
 set -- "$data" /etc/lockfs/lockfs.cluster.toml /etc/lockfs/lockfs.secret
-if [ ! -e "$data/lock" ]; then
-	exec rm -rf "$@"
-fi
 code=0
-flock --nonblock --conflict-exit-code 75 "$data/lock" rm -rf "$@" || code=$?
+if [ -e "$data/lock" ]; then
+	flock --nonblock --conflict-exit-code 75 "$data/lock" rm -rf "$@" || code=$?
+else
+	rm -rf "$@"
+fi
 if [ $code = 75 ]; then
 	echo "lockfs: $data was not removed, because a daemon is using it. Stop the daemon by unmounting its mount points, then purge again." >&2
+elif is_protected; then
+	{ chattr -i /locks && rmdir /locks; } || true # it may contain files that the daemon has moved aside
 fi
 exit $code

@@ -26,7 +26,7 @@ spec:
                 - lockfs
                 - run
                 - --once-per=1d
-                - --retry-failed # or the retry would skip a failed job, and report success
+                - --retry-failed # lets the retries of backoffLimit run the command again
                 - --wait=10m # also waits for the agent on a new node
                 - /run/lockfs/locks/shop/report
                 - --

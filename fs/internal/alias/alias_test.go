@@ -42,6 +42,14 @@ func TestParseAlias(t *testing.T) {
 		{"a@ex,persistent,create", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Flags: ioc.Persistent}, 0},
 		{".lock@nl,ephemeral=1", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: On}, 0},
 		{".lock@nl,ephemeral=0", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: Off}, 0},
+		{".lock@nl,ephemeral=keys", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: Keys}, 0},
+		{".lock@nl,level=6", ".lock", Alias{Kind: Lock, Mode: queue.NL, Level: 6}, 0},
+		{"a@ex,create,key", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Key: Key}, 0},
+		{"a@ex,create,keep", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Key: KeptKey}, 0},
+		{"a@ex,term,create", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Key: TermKey}, 0},
+		{"a@ex,key", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create,key,term", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create,term,persistent", "a", Alias{}, syscall.EINVAL},
 		{"a@nl,ephemeral", "a", Alias{}, syscall.EINVAL},
 		{"a@nl,ephemeral=0,ephemeral=1", "a", Alias{}, syscall.EINVAL},
 		{"a@nl,ephemeral=1,create", "a", Alias{}, syscall.EINVAL},
@@ -105,6 +113,15 @@ func TestParseAlias(t *testing.T) {
 		{".lock@nl,values,status", ".lock", Alias{}, syscall.EINVAL},
 		{".lock@nl,values,ephemeral=1", ".lock", Alias{}, syscall.EINVAL},
 		{".lock@nl,create,values", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,member=7", ".lock", Alias{Kind: MemberDir, MemberID: 7}, 0},
+		{".lock@nl,member=0", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,member=7,create", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,follow=members,resume,feed=1,tag=2", ".lock", Alias{Kind: Follow, Follow: Following{Subject: Members, IsResume: true}, FeedID: 1, Tag: 2}, 0},
+		{".lock@nl,follow=leader,name=a", ".lock", Alias{Kind: Follow, Follow: Following{Subject: Leader, Name: "a"}}, 0},
+		{".lock@nl,follow=leader", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,follow=values,feed=1", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,follow=locks", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@ex,resume", ".lock", Alias{}, syscall.EINVAL},
 		{"a@values", "a@values", Alias{}, 0},
 		{"a@ex,status", "a", Alias{}, syscall.EINVAL},
 		{"a@nl,status,create", "a", Alias{}, syscall.EINVAL},
@@ -173,7 +190,8 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 		}
 	}
 	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
-	want = append(want, "notice", "leader", "background", "checkclose", "blocking", "slots=", "convert=")
+	want = append(want, "notice", "leader", "background", "checkclose", "blocking", "slots=", "convert=", "level=")
+	want = slices.AppendSeq(want, maps.Keys(keyOptions))
 	want = slices.AppendSeq(want, maps.Keys(kindOptions))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)

@@ -13,11 +13,6 @@ type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
-	// Waited is set if the request already has a place in a lock queue, which it keeps across the
-	// reload. Only older versions of lockfs read this field. They replay such requests one at a
-	// time, and let each resume waiting before they start the next.
-	Waited bool
-
 	// PaidBytes is the memory that the previous daemon charged to the user for this waiting
 	// request. The request keeps that reservation even if the user is over the limit.
 	PaidBytes int

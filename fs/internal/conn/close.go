@@ -36,6 +36,8 @@ func (l *Loop) disconnectReason() error {
 // until the next request arrives.
 func (l *Loop) Close() error {
 	l.Resume()
+	watches := l.mount.FindWatches()
+	defer watches.End()
 	root, reachable := l.mount.OpenRoot()
 	err := l.mount.Unmount()
 	if !l.serving.Load() {

@@ -185,7 +185,7 @@ func (p *parkedRequests) listIdle() []Request {
 	requests := make([]Request, len(uniques))
 	for i, unique := range uniques {
 		f := p.byUnique[unique]
-		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted, Waited: !p.idle[unique].isWoken}
+		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted}
 		if !f.isOverLimit {
 			requests[i].PaidBytes = f.size
 		}

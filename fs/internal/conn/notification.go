@@ -3,6 +3,7 @@ package conn
 import (
 	"errors"
 	"log/slog"
+	"math"
 
 	"golang.org/x/sys/unix"
 
@@ -63,6 +64,22 @@ func (w *notificationWriter) HasInode(ino uint64) bool {
 	putOutHeader(b[:], len(b), codeStore, 0)
 	err := w.device.notify(b[:])
 	return err == nil || errors.Is(err, unix.EINVAL)
+}
+
+// DropSize makes the next stat(2) of a file reach the daemon. It does not block.
+//
+// Where it can, it leaves the mode and the owner cached, so that the next open needs no GETATTR for
+// its permission check. It stores 0 bytes beyond the end of the file, which the kernel treats like
+// an empty write. Before Linux 5.16, that would extend the file; see fuse_write_update_attr.
+func (l *Loop) DropSize(ino uint64) {
+	if !l.AllowsDirectIOMmap() { // implies Linux 6.6
+		_ = l.dropAttributes(ino) // fails only if there is nothing to drop
+		return
+	}
+	var b [outHeaderSize + 24]byte
+	native.PutUint64(b[outHeaderSize:], ino)
+	native.PutUint64(b[outHeaderSize+8:], math.MaxInt32) // larger than any value
+	_ = l.notify(codeStore, b[:])                        // fails only after the connection has ended
 }
 
 // dropAttributes drops the attributes of an inode. It returns ENOENT if the kernel has not cached

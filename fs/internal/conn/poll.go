@@ -22,6 +22,12 @@ type Poller interface {
 	Poll(fh, kh uint64, flags, events uint32) (revents uint32)
 }
 
+// A PriorityObserver is a Poller that wants to know which threads poll for POLLPRI. Like Poll, its
+// method must not block.
+type PriorityObserver interface {
+	NotePriorityPoll(fh uint64, thread uint32)
+}
+
 // PollWaiters records whether any program is polling an open file. The zero value is ready to use,
 // and it is safe for concurrent use.
 type PollWaiters struct {
@@ -60,6 +66,9 @@ func (l *Loop) handlePoll(request, reply []byte) []byte {
 	body := request[inHeaderSize:]
 	fh, kh := native.Uint64(body[0:]), native.Uint64(body[8:])
 	flags, events := native.Uint32(body[16:]), native.Uint32(body[20:])
+	if observer, ok := l.poller.(PriorityObserver); ok && events&unix.POLLPRI != 0 {
+		observer.NotePriorityPoll(fh, header(request).Pid)
+	}
 	revents := l.poller.Poll(fh, kh, flags, events)
 	const size = outHeaderSize + 8
 	putOutHeader(reply, size, 0, unique)

@@ -106,6 +106,9 @@ func appendValueLine(text []byte, v *state.View, name string, n *state.Node, mem
 		text = appendNumber(text, " pid=", uint64(member.PID))
 		text = appendNumber(text, " token=", member.Token)
 	}
+	if member.IsAway {
+		text = append(text, " away=1"...)
+	}
 	text = appendString(text, " data=", string(n.Value))
 	return append(text, '\n')
 }

@@ -15,7 +15,7 @@
 //	control                              command.go
 //	status, digest, metrics, events      status.go
 //	deadlocks, history, snapshot         deadlocks.go, history.go, snapshot.go
-//	jobs                                 jobs.go
+//	jobs, services                       jobs.go, services.go
 //	hosts/, tree/                        hosts.go, tree.go
 //	name@nl,status                       resource_status.go
 //	dir/.lock@nl,values                  directory_values.go

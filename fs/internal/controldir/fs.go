@@ -33,6 +33,7 @@ type Options struct {
 	MountView    string // the name of the mount view, for .lockfs/status
 	Restrictions string // for .lockfs/status
 	Linearizable bool   // for .lockfs/status
+	StaleReads   bool   // for .lockfs/status
 	ReadOnly     bool   // locks cannot be revoked
 	HasTree      bool   // .lockfs/tree exists
 

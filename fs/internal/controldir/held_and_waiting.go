@@ -295,6 +295,9 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	if lock.IsOrphan() {
 		t.add("orphan", "1")
 	}
+	if lock.IsMember() {
+		t.add("member", "1")
+	}
 	if lock.IsLost {
 		t.add("lost", "1")
 	}
@@ -309,7 +312,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("ttl", lock.TTL.String())
 	}
 	f.describeHoldOptions(t, lock)
-	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(lock)); fence != state.NoFence && !lock.IsOrphan() {
+	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(lock)); fence != state.NoFence && !lock.IsOrphan() && !lock.IsMember() {
 		t.add("fence", fence.String())
 	}
 	t.add("options", lock.Flags.String())

@@ -1,17 +1,14 @@
 package controldir
 
 import (
-	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // FormerSlotsXattr records a directory's first number of slots, or the highest that it had before
-// the number was lowered or removed. It is an ordinary attribute, so that older versions can store
-// it. It is missing if one of them has set the first number, and the highest is then unknown.
+// the number was lowered or removed. It is an ordinary attribute, so it needs no format level. It
+// is missing if a version before 0.12 has set the first number, and the highest is then unknown.
 const FormerSlotsXattr = "user.lockfs-former-slots"
 
 // HighestSlot returns the highest number that a slot in dir has ever had. A file with a higher
@@ -19,7 +16,7 @@ const FormerSlotsXattr = "user.lockfs-former-slots"
 func (f *FS) HighestSlot(dir *state.Node) string {
 	count := SlotCountIn(dir, state.XattrSlots)
 	recorded := SlotCountIn(dir, FormerSlotsXattr)
-	if count == 0 || recorded == 0 || f.hasHostWithoutFormerSlots() {
+	if count == 0 || recorded == 0 {
 		return ""
 	}
 	return strconv.Itoa(max(f.lastConsecutiveFile(dir, count), recorded))
@@ -44,28 +41,4 @@ func SlotCountIn(dir *state.Node, xattr string) int {
 	text, _ := dir.Xattr(xattr)
 	count, _ := strconv.Atoi(string(text))
 	return count
-}
-
-// hasHostWithoutFormerSlots reports whether another host could lower a number of slots without
-// setting FormerSlotsXattr.
-func (f *FS) hasHostWithoutFormerSlots() bool {
-	if f.options.Hosts == nil {
-		return false
-	}
-	versions := map[string]bool{}
-	for _, host := range f.options.Hosts() {
-		for _, fact := range host.Facts {
-			if fact.Key == "version" && fact.Value != "" {
-				versions[fact.Value] = true
-			}
-		}
-	}
-	isMixed := len(versions) > 1
-	return isMixed && slices.ContainsFunc(slices.Collect(maps.Keys(versions)), predatesFormerSlots)
-}
-
-func predatesFormerSlots(version string) bool {
-	var minor int
-	_, err := fmt.Sscanf(version, "0.%d", &minor)
-	return err == nil && minor < 12
 }

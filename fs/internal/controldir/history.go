@@ -98,8 +98,6 @@ func (f *FS) queryHistory(line string, reader permission.Visibility) (string, er
 func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	host := notice.AppendEscaped([]byte("# "), a.Host)
 	switch {
-	case errors.Is(a.Err, lockd.ErrOlderVersion):
-		return fmt.Sprintf("%s runs an older version of lockfs, which keeps no history\n", host)
 	case a.Err != nil:
 		return fmt.Sprintf("%s does not answer\n", host)
 	case a.IsTruncated:

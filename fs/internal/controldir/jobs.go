@@ -54,8 +54,7 @@ func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.
 const hiddenJobCost = 200
 
 // hiddenJobLines returns a line for each job that needs attention, but that the reader may not
-// read. The line names only the closest directory that the reader can see, so that a check of one
-// directory can ignore the jobs of others.
+// read.
 func hiddenJobLines(v *state.View, reader permission.Visibility, now time.Time) (text []byte) {
 	costByOwner := map[uint32]int{}
 	for n := range v.JobFiles() {
@@ -66,22 +65,28 @@ func hiddenJobLines(v *state.View, reader permission.Visibility, now time.Time) 
 		if !job.StatusOf(v, n).NeedsAttention(now) {
 			continue
 		}
-
-		visible := n.Parent
-		for dir := v.Node(n.Parent); dir != nil; dir = v.Node(dir.Parent) {
-			if !reader.User.MaySearch(dir) {
-				visible = dir.Ino
-			}
-			if dir.Ino == state.Root {
-				break
-			}
-		}
-		line := keyValueWords("hidden")
-		line.add("directory", v.Path(visible))
+		line := hiddenLine(v, reader, n.Parent)
 		costByOwner[n.UID] += len(line)
 		text = append(append(text, line...), '\n')
 	}
 	return text
+}
+
+// hiddenLine stands for a problem in a directory. It names only the closest directory that the
+// reader can see, so that a check of one directory can ignore the problems of others.
+func hiddenLine(v *state.View, reader permission.Visibility, ino uint64) keyValueWords {
+	visible := ino
+	for dir := v.Node(ino); dir != nil; dir = v.Node(dir.Parent) {
+		if !reader.User.MaySearch(dir) {
+			visible = dir.Ino
+		}
+		if dir.Ino == state.Root {
+			break
+		}
+	}
+	line := keyValueWords("hidden")
+	line.add("directory", v.Path(visible))
+	return line
 }
 
 func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {

@@ -51,6 +51,7 @@ func rootEntries(o *Options) []rootEntry {
 		{hostsName, hostsDir{}, o.Hosts != nil},
 		{"jobs", jobsFile{}, true},                      // the scheduled jobs
 		{"metrics", metricsFile{}, o.Metrics != nil},    // the metrics of the daemon
+		{"services", servicesFile{}, true},              // the services and their members
 		{"snapshot", snapshotFile{}, o.Snapshot != nil}, // the whole state
 		{"status", statusFile{}, true},                  // the state of this host
 		// tree/DIR…/.lock: the lock files of the directories

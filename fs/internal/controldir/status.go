@@ -35,6 +35,8 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	t.add("restrictions", f.options.Restrictions)
 	if f.options.Linearizable {
 		t.add("reads", "linearizable")
+	} else if f.options.StaleReads {
+		t.add("reads", "stale")
 	}
 
 	number("index", v.Index())

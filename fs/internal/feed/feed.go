@@ -4,7 +4,7 @@
 //
 // A feed queues no events. It only remembers which of its members have changed, and asks for their
 // state when it is read. So it cannot overflow, and after a reload it simply reports all of them
-// again.
+// again. The exception is the answers of a channel, which are limited; see answer.go.
 package feed
 
 import (
@@ -43,9 +43,12 @@ type Feed struct {
 	waitLimit *quota.Limit // nil unless max-user-waiters applies to the user
 	wasRead   atomic.Bool
 
-	mu      sync.Mutex
-	changed list.List          // of *Member, oldest first
-	members map[uint64]*Member // by tag
+	mu          sync.Mutex
+	changed     list.List          // of *Member and *Answer, oldest first
+	members     map[uint64]*Member // by tag
+	answerBytes int                // the client memory of the answers in changed
+	delivery    delivery
+	isEnded     bool
 }
 
 // ID returns the number that the feed's program chose for it.
@@ -56,20 +59,25 @@ func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 	if len(buf) < MinReadSize {
 		return 0, syscall.EINVAL
 	}
+	f.confirmDelivery()
+
 	// A program must learn of its user's limit before a burst of requests can use it up.
 	isLimitUnreported := f.waitLimit != nil && !f.wasRead.Swap(true)
 	if !isLimitUnreported {
 		f.awaitChange(c)
 	}
+	if f.IsEnded() {
+		return 0, 0
+	}
 
 	// Read the lease before the locks. In the opposite order, it could belong to a newer session.
 	text := f.appendLease(buf[:0])
 	for len(buf)-len(text) >= maxMemberSize {
-		member := f.takeChanged()
-		if member == nil {
+		next := f.takeChanged(len(buf) - len(text))
+		if next == nil {
 			break
 		}
-		text = member.appendLines(text, len(buf)-len(text))
+		text = next.appendLines(text, len(buf)-len(text))
 	}
 	return len(text), 0
 }
@@ -103,20 +111,37 @@ func (f *Feed) awaitChange(c *lockd.Call) {
 func (f *Feed) hasChanges() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.changed.Len() > 0
+	return f.changed.Len() > 0 || f.isEnded
 }
 
-// takeChanged returns the member that changed first, or nil.
-func (f *Feed) takeChanged() *Member {
+// A report is a *Member or an *Answer.
+type report interface {
+	// appendLines adds at most room bytes, which must be at least maxMemberSize.
+	appendLines(text []byte, room int) []byte
+}
+
+// takeChanged returns the oldest report, or nil. Of a long answer, it takes what fits into room.
+func (f *Feed) takeChanged(room int) report {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	first := f.changed.Front()
 	if first == nil {
 		return nil
 	}
-	member := f.changed.Remove(first).(*Member)
+	member, isMember := first.Value.(*Member)
+	if !isMember {
+		return f.takeAnswer(first, room)
+	}
+	f.changed.Remove(first)
 	member.position = nil
 	return member
+}
+
+func (f *Feed) wakeReader() {
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
 }
 
 func (f *Feed) appendLease(text []byte) []byte {
@@ -140,6 +165,9 @@ func (f *Feed) appendLease(text []byte) []byte {
 func (f *Feed) Poll(uint64, uint32) uint32 { return conn.PollReadable }
 
 // Release closes the feed. Its members keep their locks.
-func (f *Feed) Release() { f.table.remove(f.key) }
+func (f *Feed) Release() {
+	f.End()
+	f.table.remove(f.key)
+}
 
 func (f *Feed) FixedBytes() int { return feedBytes }

@@ -58,8 +58,8 @@ func readChanges(t *testing.T, f *Feed, c *lockd.Call, size int) []string {
 	if !strings.HasPrefix(text, "lease left=") || !strings.HasSuffix(text, "\n") {
 		t.Fatalf("Read returned %q, want the lease and whole lines", text)
 	}
-	if got, want := HasGrant(buf[:n]), strings.Contains(text, "token="); got != want {
-		t.Errorf("HasGrant(%q) = %v, want %v", text, got, want)
+	if got, want := HasSuccess(buf[:n]), strings.Contains(text, "token="); got != want {
+		t.Errorf("HasSuccess(%q) = %v, want %v", text, got, want)
 	}
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")[1:]
 }

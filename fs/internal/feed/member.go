@@ -34,7 +34,8 @@ type Status struct {
 	Mode       queue.Mode
 	Token      uint64
 	ValueSize  int
-	IsValid    bool // the value is not marked invalid
+	Value      []byte // to be sent with the grant if it is small; may be nil
+	IsValid    bool   // the value is not marked invalid
 	IsBlocking bool
 }
 
@@ -82,11 +83,7 @@ func (m *Member) NoteChange() {
 		m.position = f.changed.PushBack(m)
 	}
 	f.mu.Unlock()
-
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	f.wakeReader()
 }
 
 // Leave drops any unread change, and makes the feed ignore later ones.
@@ -114,7 +111,6 @@ func (m *Member) Export() (feedID, tag uint64) {
 	return f.key.ID, m.tag
 }
 
-// appendLines adds at most room bytes, which must be at least maxMemberSize.
 func (m *Member) appendLines(text []byte, room int) []byte {
 	s := m.request.FeedStatus()
 	valid := 0
@@ -123,10 +119,12 @@ func (m *Member) appendLines(text []byte, room int) []byte {
 	}
 	switch s.Outcome {
 	case Granted:
-		text = fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d\n", m.tag, s.Token, s.ValueSize, valid)
+		text = fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d", m.tag, s.Token, s.ValueSize, valid)
+		text = endWithValue(text, s.Value, room)
 	case Converted:
-		text = fmt.Appendf(text, "converted tag=%d id=%d errno=%d mode=%v token=%d size=%d valid=%d\n",
+		text = fmt.Appendf(text, "converted tag=%d id=%d errno=%d mode=%v token=%d size=%d valid=%d",
 			m.tag, s.Conversion, int(s.Errno), s.Mode, s.Token, s.ValueSize, valid)
+		text = endWithValue(text, s.Value, room)
 	case Failed:
 		text = fmt.Appendf(text, "failed tag=%d errno=%d\n", m.tag, int(s.Errno))
 	case Lost:
@@ -138,6 +136,19 @@ func (m *Member) appendLines(text []byte, room int) []byte {
 		text = fmt.Appendf(text, "blocking tag=%d\n", m.tag)
 	}
 	return text
+}
+
+// maxGrantValue is the size of the largest value that comes with a grant.
+const maxGrantValue = 1024
+
+// endWithValue ends the line of a grant, and adds the value if it is small and certain to fit.
+func endWithValue(text, value []byte, room int) []byte {
+	const field = " data="
+	fits := maxMemberSize+len(field)+maxEscapedSize*len(value) <= room
+	if len(value) > 0 && len(value) <= maxGrantValue && fits {
+		text = notice.AppendEscaped(append(text, field...), string(value))
+	}
+	return append(text, '\n')
 }
 
 // lostLine returns a line of at most room bytes. It cuts the reason short if necessary.
@@ -158,7 +169,6 @@ func lostLine(tag uint64, reason string, room int) []byte {
 	return append(line, '\n')
 }
 
-// HasGrant reports whether the result of a read announces a grant or a conversion.
-func HasGrant(text []byte) bool {
-	return bytes.Contains(text, []byte("\ngranted ")) || bytes.Contains(text, []byte("\nconverted "))
-}
+// HasSuccess reports whether the result of a read announces a grant, a conversion, or a value that
+// was read or committed.
+func HasSuccess(text []byte) bool { return bytes.Contains(text, []byte(" valid=")) }

@@ -33,10 +33,12 @@ func clearMountPoint(o Options) (string, error) {
 		switch {
 		case isDead(p.Path):
 			o.Logger.Warn("unmounting the mount of a dead daemon", "mountpoint", p.Path)
+			watches := findWatches(unix.Minor(p.Mount.Dev))
 			if err := unmountLazily(p.Path, ""); err != nil {
 				return "", fmt.Errorf("mount %s: cannot unmount the dead %s mount there: %w; try umount -l %s",
 					o.MountPoint, o.Subtype, err, p.Path)
 			}
+			watches.End()
 		default:
 			return "", fmt.Errorf("mount %s: a running %s is mounted there; stop its daemon or choose another directory: %w",
 				o.MountPoint, o.Subtype, unix.EBUSY)

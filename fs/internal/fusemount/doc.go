@@ -14,4 +14,6 @@
 //
 // A killed daemon and its clients can also hang forever. To prevent that, a small helper process
 // aborts the connection: see aborter.
+//
+// A mount that is still in use outlives its unmount, and so do its inotify(7) watches: see [Watches].
 package fusemount

@@ -17,7 +17,7 @@ type Handover struct {
 // believe that Name refers to the node Shown, whereas after the change it refers to Actual.
 //
 // If Name is zero, the change is the deletion of the node Shown. A rename is encoded as two
-// Differences, for compatibility with version 0.3.
+// Differences.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
@@ -118,13 +118,10 @@ func (b *Backlog) Import(h Handover) {
 			from = Name{}
 		case d.Name.isNone():
 			b.DeleteNode(d.Shown)
-		default: // version 0.3 may set both Shown and Actual
-			if !d.Shown.isNone() {
-				b.push(Step{Kind: Delete, Name: d.Name, Entry: d.Shown})
-			}
-			if !d.Actual.isNone() {
-				b.push(Step{Kind: Create, Name: d.Name, Entry: d.Actual})
-			}
+		case !d.Shown.isNone():
+			b.push(Step{Kind: Delete, Name: d.Name, Entry: d.Shown})
+		case !d.Actual.isNone():
+			b.push(Step{Kind: Create, Name: d.Name, Entry: d.Actual})
 		}
 	}
 

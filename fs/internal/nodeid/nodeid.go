@@ -11,6 +11,10 @@ const (
 	ControlBit  uint64 = 1 << 61 // .lockfs or a node below it; the other bits are a counter
 )
 
+// Channel stands in for the node ID of a channel's lock, which has no inode in the kernel. It counts
+// as an alias, and no Table assigns it.
+const Channel = AliasBit
+
 // IsAlias reports whether a node ID refers to an alias.
 func IsAlias(node uint64) bool { return node&AliasBit != 0 }
 

@@ -19,7 +19,7 @@ import (
 type Set uint8
 
 const (
-	Read        Set = 1 << iota // take NL, CR and PR; read the value
+	Read        Set = 1 << iota // take NL, CR and, on a file, PR; read the value
 	Write                       // take CW, PW and EX; write the value
 	LocksBarred                 // take no locks: readers' locks were disabled when the file was opened
 
@@ -48,6 +48,16 @@ func ForRequest(mode queue.Mode, flags ioc.Flags) Set {
 		need |= Write
 	}
 	return need
+}
+
+// ForDirectory returns what a request needs on a directory, in addition to ForRequest. PR on a
+// directory keeps every writer out of the whole subtree, even out of parts that the holder cannot
+// see, so it requires write permission like the stronger modes.
+func ForDirectory(mode queue.Mode, flags ioc.Flags) Set {
+	if mode == queue.PR || flags&ioc.AltPR != 0 {
+		return Write
+	}
+	return 0
 }
 
 // Includes reports whether the set contains every permission in need.

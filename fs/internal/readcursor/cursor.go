@@ -1,8 +1,9 @@
 // Package readcursor decides which version of a value each read of an open file gets. It does no
-// I/O, and keeps one rule of the manual's details.md:
+// I/O, and keeps one rule of the manual's values.md:
 //
 //	A descriptor that reads on from where it stopped stays on its version, also after EOF, unless
-//	the new value only adds to it. Any other read gets the latest value.
+//	the new value only adds to it. So does one that reads by the size that it was given. Any other
+//	read gets the latest value.
 //
 // A program that reads a value in several pieces therefore never mixes two values, and one that
 // reads a field by its offset never gets an old one. The daemon sees neither seeks nor the system
@@ -38,6 +39,9 @@ const (
 	// read. Shells and head(1) read a block, and then seek back to the end of its first line.
 	SeeksBack
 	FollowsEOF // it asks again at the end, as buffered readers and tail -f do
+	// UsesSize means that it is the first read after the reader was given the size. If that read
+	// ended exactly there, it also covers reading backward and starting over once, as tail(1) does.
+	UsesSize
 )
 
 // Cursor is where an open file's last read stopped, and in which version. The zero value is a file
@@ -46,9 +50,17 @@ type Cursor struct {
 	version     []byte // nil after EOF, so that an idle reader keeps no old value alive
 	start, next uint64 // the last read returned version[start:next]
 
+	readsBackward bool // every read so far has ended at the size, or where the previous one started
+
 	isAtEOF  bool
-	lastSeen fingerprint // at EOF, the value that a later one must extend
+	lastSeen Fingerprint // at EOF, the value that a later one must extend
 }
+
+// Sized returns the cursor of a file that has not been read, but whose reader knows the length of
+// the given version. That must not be empty.
+func Sized(version []byte) Cursor { return Cursor{version: version} }
+
+func (c Cursor) isSized() bool { return c.version != nil && c.next == 0 }
 
 // Version returns the value that the cursor keeps in memory, or nil.
 func (c Cursor) Version() []byte { return c.version }
@@ -56,7 +68,7 @@ func (c Cursor) Version() []byte { return c.version }
 // IsReplacedBy reports whether the reader has seen a version that is not the start of latest.
 func (c Cursor) IsReplacedBy(latest []byte) bool {
 	if c.isAtEOF {
-		return !c.lastSeen.isStartOf(latest)
+		return !c.lastSeen.IsStartOf(latest)
 	}
 	return !bytes.HasPrefix(latest, c.version)
 }
@@ -64,6 +76,8 @@ func (c Cursor) IsReplacedBy(latest []byte) bool {
 // RelationOf classifies a read.
 func (c Cursor) RelationOf(r Read) Relation {
 	switch {
+	case !r.IsPage && (c.isSized() || c.stepsBack(r) || c.startsOver(r)):
+		return UsesSize
 	case r.Offset == 0:
 		return Unrelated
 	case r.Offset == c.next && !c.isAtEOF:
@@ -76,6 +90,20 @@ func (c Cursor) RelationOf(r Read) Relation {
 		return SeeksBack
 	}
 	return Unrelated
+}
+
+// stepsBack reports whether a read ends exactly where the reader's part of the version begins.
+func (c Cursor) stepsBack(r Read) bool {
+	if c.isSized() {
+		return r.Offset+r.Size == uint64(len(c.version))
+	}
+	return c.readsBackward && r.Offset+r.Size == c.start
+}
+
+// startsOver reports whether a reader that has come from the end turns around. If it has already
+// read the first block, it repeats that very read.
+func (c Cursor) startsOver(r Read) bool {
+	return c.readsBackward && r.Offset == 0 && (c.start > 0 || r.Size == c.next)
 }
 
 // isRestartOfLine also accepts lines that end with a NUL, which `read -d ""` is used for.
@@ -97,6 +125,12 @@ func (c Cursor) Serve(r Read, latest []byte) (data []byte, after Cursor) {
 		if !isExhausted || !bytes.HasPrefix(latest, c.version) {
 			version = c.version
 		}
+	case UsesSize:
+		servesAsWell := r.Offset == 0 && len(latest) == len(c.version)
+		hasOnlyGrown := r.Offset+r.Size > uint64(len(c.version)) && bytes.HasPrefix(latest, c.version)
+		if !servesAsWell && !hasOnlyGrown {
+			version = c.version
+		}
 	case FollowsEOF:
 		// The tail of another value must not be added to what the reader has. But if that value
 		// then grows, it is a log that was started anew, and tail -f must not stay silent forever.
@@ -109,7 +143,7 @@ func (c Cursor) Serve(r Read, latest []byte) (data []byte, after Cursor) {
 	switch {
 	case r.Offset < length:
 		end := min(r.Offset+r.Size, length)
-		return version[r.Offset:end], Cursor{version: version, start: r.Offset, next: end}
+		return version[r.Offset:end], Cursor{version: version, start: r.Offset, next: end, readsBackward: !r.IsPage && c.stepsBack(r)}
 	case r.Offset == length && c.RelationOf(r) == Continues && !r.IsPage:
 		return nil, atEOF(length, version)
 	}
@@ -126,24 +160,33 @@ func (c Cursor) WithoutVersion() (smaller Cursor, ok bool) {
 }
 
 func atEOF(offset uint64, lastSeen []byte) Cursor {
-	return Cursor{next: offset, isAtEOF: true, lastSeen: fingerprintOf(lastSeen)}
+	return Cursor{next: offset, isAtEOF: true, lastSeen: FingerprintOf(lastSeen)}
 }
 
-// fingerprint identifies a value without keeping it.
-type fingerprint struct {
+// Fingerprint identifies a value without keeping it.
+type Fingerprint struct {
 	length   uint64
 	checksum uint32
 }
 
-func fingerprintOf(value []byte) fingerprint {
-	return fingerprint{uint64(len(value)), crc32.ChecksumIEEE(value)}
+// FingerprintOf returns a value's fingerprint.
+func FingerprintOf(value []byte) Fingerprint {
+	return Fingerprint{uint64(len(value)), crc32.ChecksumIEEE(value)}
 }
+
+// FingerprintOfLength returns the fingerprint of a value of which only the length is known. No other
+// value starts with it, unless it is empty.
+func FingerprintOfLength(length uint64) Fingerprint { return Fingerprint{length: length} }
 
 // isExtendedBy reports whether a value is longer than the fingerprint's, and starts with it.
-func (f fingerprint) isExtendedBy(value []byte) bool {
-	return uint64(len(value)) > f.length && f.isStartOf(value)
+func (f Fingerprint) isExtendedBy(value []byte) bool {
+	return uint64(len(value)) > f.length && f.IsStartOf(value)
 }
 
-func (f fingerprint) isStartOf(value []byte) bool {
-	return uint64(len(value)) >= f.length && fingerprintOf(value[:f.length]) == f
+// Length returns the length of the fingerprint's value.
+func (f Fingerprint) Length() uint64 { return f.length }
+
+// IsStartOf reports whether a value starts with the fingerprint's.
+func (f Fingerprint) IsStartOf(value []byte) bool {
+	return uint64(len(value)) >= f.length && FingerprintOf(value[:f.length]) == f
 }

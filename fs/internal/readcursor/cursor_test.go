@@ -65,6 +65,33 @@ func TestVersions(t *testing.T) {
 	}
 }
 
+func TestReadersThatUseTheSize(t *testing.T) {
+	const sameSize = "six\nten\n"
+	for name, steps := range map[string][]step{
+		"one read of that size":        {{newList, at(0, 8), oldList}},
+		"a buffered read":              {{newList, at(0, block), oldList}, {newList, at(8, block), ""}},
+		"the last bytes":               {{newList, at(5, block), "wo\n"}},
+		"tail of a short file":         {{newList, at(0, 8), oldList}, {newList, at(0, 8), oldList}, {newList, at(0, 8), "first\nse"}},
+		"fseek to the end, and rewind": {{newList, at(6, 2), "o\n"}, {newList, at(0, block), oldList}},
+		"tail of a long file": {
+			{newList, at(6, 2), "o\n"}, {newList, at(3, 3), "\ntw"}, {newList, at(0, 3), "one"}, {newList, at(0, 3), "one"}, {newList, at(3, 5), "\ntwo\n"}},
+
+		"a value of the same size is the latest": {{sameSize, at(0, 8), sameSize}},
+		"so is one that has only grown":          {{oldList + "3\n", at(0, block), oldList + "3\n"}},
+		"a second look is the latest":            {{oldList, at(0, block), oldList}, {newList, at(0, block), newList}},
+		"so is one with the new size":            {{oldList, at(0, 8), oldList}, {newList, at(0, 13), newList}},
+		"a page is the latest":                   {{newList, Read{Size: block, IsPage: true}, newList}},
+	} {
+		cursor := Import(Sized([]byte(oldList)).Export())
+		for i, s := range steps {
+			var data []byte
+			if data, cursor = cursor.Serve(s.read, []byte(s.latest)); string(data) != s.want {
+				t.Errorf("%s: read %d = %q, want %q", name, i+1, data, s.want)
+			}
+		}
+	}
+}
+
 func TestOnlyAFinishedVersionCanBeDropped(t *testing.T) {
 	_, halfway := Cursor{}.Serve(at(0, 4), []byte(oldList))
 	if _, ok := halfway.WithoutVersion(); ok {

@@ -6,6 +6,8 @@ type Handover struct {
 	Next    uint64
 	Length  uint64 // of the read that ended at Next
 	EOF     *EOFHandover
+
+	ReadsBackward bool
 }
 
 // EOFHandover describes the value that a reader at EOF saw last. It follows the compatibility rules
@@ -20,18 +22,16 @@ func (c Cursor) Export() Handover {
 	if c.isAtEOF {
 		return Handover{Next: c.next, EOF: &EOFHandover{c.lastSeen.length, c.lastSeen.checksum}}
 	}
-	return Handover{Version: c.version, Next: c.next, Length: c.next - c.start}
+	return Handover{Version: c.version, Next: c.next, Length: c.next - c.start, ReadsBackward: c.readsBackward}
 }
 
 // Import restores a cursor that the previous daemon exported.
 func Import(x Handover) Cursor {
 	switch {
 	case x.EOF != nil:
-		return Cursor{next: x.Next, isAtEOF: true, lastSeen: fingerprint{x.EOF.Length, x.EOF.Checksum}}
+		return Cursor{next: x.Next, isAtEOF: true, lastSeen: Fingerprint{x.EOF.Length, x.EOF.Checksum}}
 	case x.Version == nil:
 		return Cursor{}
 	}
-	// Versions up to 0.9 pass a single NUL in place of a value that has been read to its end. Next
-	// then lies beyond it, so the next read returns EOF, as they intended.
-	return Cursor{version: x.Version, start: x.Next - x.Length, next: x.Next}
+	return Cursor{version: x.Version, start: x.Next - x.Length, next: x.Next, readsBackward: x.ReadsBackward}
 }

@@ -70,8 +70,8 @@ func (d *draft) noteAppend(owner uint64, length int) {
 	d.runs = append(d.runs, Run{owner, length})
 }
 
-// canSeparateAppends reports whether the draft consists of its base and its runs. After a reload
-// from an older version, the runs are incomplete.
+// canSeparateAppends reports whether the draft consists of its base and its runs. A draft that a
+// reload has handed over may lack some runs.
 func (d *draft) canSeparateAppends() bool {
 	length := d.baseLength
 	for _, r := range d.runs {

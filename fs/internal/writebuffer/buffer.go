@@ -1,6 +1,6 @@
 // Package writebuffer holds the uncommitted writes to an open file, and decides what becomes of
 // them. Package fs reports each write, close, kill, failure and loss, and carries out the result.
-// The package does no I/O. It keeps two of the rules in the manual's details.md:
+// The package does no I/O. It keeps two of the rules in the manual's values.md:
 //
 //   - A valid value is one that a writer put together. Once a write has been discarded or refused,
 //     the descriptor's offset and truncation no longer match any value, so the buffer refuses
@@ -32,7 +32,7 @@ type State uint8
 const (
 	None      State = iota // nothing is uncommitted
 	Truncated              // only O_TRUNC, which the last close commits
-	Dirty                  // writes, which a writer's close commits
+	Dirty                  // writes, which a close commits; see Buffer.Close
 	Failed                 // writes were dropped, and close(2) has yet to tell a writer
 	// Unconfirmed is like Truncated, but the last close discards the truncation. Either the
 	// descriptor was last closed by a killed process, or it has not been closed at all: the kernel
@@ -246,6 +246,14 @@ func (b *Buffer) Abandon() {
 	}
 }
 
+// RefuseRest makes later writes fail, because they would continue a value whose start is missing. It
+// only affects a buffer in state None, so nothing is dropped or marked.
+func (b *Buffer) RefuseRest() {
+	if b.state == None {
+		b.state = Discarded
+	}
+}
+
 // NoteCommit records that the buffered value has been stored. A write that was refused during the
 // commit still counts.
 func (b *Buffer) NoteCommit() {
@@ -284,7 +292,17 @@ func (b *Buffer) Close(owner uint64, isLastChance bool) (commits bool) {
 		b.state = Truncated
 		return isLastChance
 	}
-	return b.state == Dirty && b.hasWriter(owner)
+	haveWritersLeft := len(b.writers) == 0
+	return b.state == Dirty && (b.hasWriter(owner) || haveWritersLeft)
+}
+
+// Leave takes the place of Close if a process closes its last descriptor, and leaves the commit to
+// others. The buffer forgets the writer, because the kernel reuses lock owner IDs.
+func (b *Buffer) Leave(owner uint64) {
+	b.Close(owner, false)
+	if b.IsPending() {
+		b.removeWriter(owner)
+	}
 }
 
 // FinishClose returns the result of a process's close(2).

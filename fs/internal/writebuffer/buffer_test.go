@@ -40,6 +40,8 @@ var events = map[string]func(*Buffer){
 	"release":     func(b *Buffer) { b.Release() },
 	"commit":      (*Buffer).NoteCommit,
 	"supersede":   (*Buffer).Supersede,
+	"child-leave": func(b *Buffer) { b.Leave(child) },
+	"refuse-rest": (*Buffer).RefuseRest,
 	"close": func(b *Buffer) {
 		b.Close(parent, false)
 		_ = b.FinishClose(parent)
@@ -60,6 +62,10 @@ func TestTransitions(t *testing.T) {
 		{"truncate kill write", Discarded, true},
 		{"write commit kill", None, true},
 		{"write child-kill", Dirty, false},
+		{"truncate child-leave release", Truncated, false},
+		{"truncate child-write child-leave child-kill", Dirty, false},
+		{"refuse-rest write", Discarded, false},
+		{"refuse-rest resize-0", Dirty, false},
 		{"write child-write child-kill", Discarded, true},
 		{"write child-write child-kill close write", Discarded, true},
 		{"overflow child-write child-kill", Discarded, false},

@@ -1,11 +1,12 @@
 // Takes locks under a timeout and a signal, and holds them around the application's work.
 "use strict";
 
-const { describeLoss, explain, LostError } = require("./errors.js");
-const { keyName, sortedNames } = require("./keys.js");
-const { interruption, Lock, LockSet, markUnfinished } = require("./lock.js");
+const { explain, LostError } = require("./errors.js");
+const { keyName, queueName, sortedNames } = require("./keys.js");
+const { interruption, Lock, LockSet, markUnfinished, runAsCallback } = require("./lock.js");
 const { explainFailure } = require("./obstacles.js");
 const { parseOptions } = require("./options.js");
+const { watchForSelfDeadlock } = require("./self-deadlock.js");
 const { TaskMember } = require("./tasks.js");
 const {
 	Cancellation,
@@ -24,24 +25,28 @@ const {
  * @param {Grantor} source
  * @param {string[]} paths at least one, all in the same directory
  * @param {RequestOptions} options
- * @param {TaskMember[]} [parents] see TaskMember
+ * @param {TaskMember} [directory] the lock of which these are sublocks
  */
-async function takeLocks(source, paths, options, parents) {
-	const { signal, ttl, isLeader } = options;
+async function takeLocks(source, paths, options, directory) {
+	const { signal, mode } = options;
 	signal?.throwIfAborted();
 	/** @type {Lock[]} */
 	const locks = [];
-	const task = new TaskMember(source.path, paths, parents);
+	const files = options.isForSlot ? [`${source.path}/${queueName}`] : paths;
+	const task = new TaskMember(source, files, directory);
 	const stop = new Cancellation();
 	const cleanups = [onAbort(signal, () => stop.cancel(signal?.reason)), keepAlive()];
 	let path = source.path;
 	try {
 		const starting = source.start();
 		if (starting) await starting;
-		cleanups.push(limitRequest(options.timeout, stop));
+		const { timeout } = options;
+		cleanups.push(limitRequest(timeout, stop));
+		cleanups.push(watchForSelfDeadlock(task, { paths: files, mode, timeout }, stop));
+		const taskRequest = Object.assign({ task }, options); // This is much faster than a spread.
 		for (path of paths) {
-			const grant = await request(source, path, { task, ...options }, stop);
-			const lock = new Lock(grant, task, { source, signal, ttl, isLeader });
+			const grant = await request(source, path, taskRequest, stop);
+			const lock = new Lock(grant, task, options);
 			locks.push(lock);
 			lock[interruption]().throwIfCanceled();
 			const hasMoreKeys = locks.length < paths.length;
@@ -50,8 +55,9 @@ async function takeLocks(source, paths, options, parents) {
 		stop.throwIfCanceled();
 		return /** @type {[Lock, ...Lock[]]} */ (locks);
 	} catch (error) {
+		task.leave();
 		const released = Promise.allSettled(locks.map((lock) => lock.release()));
-		const explained = explainFailure(error, source, path, options.mode);
+		const explained = explainFailure(error, source, path, mode);
 		await (stop.isCanceled ? within(maxCleanupTime, released) : released);
 		throw await explained;
 	} finally {
@@ -63,29 +69,29 @@ async function takeLocks(source, paths, options, parents) {
  * @param {Grantor} source
  * @param {api.Key} key
  * @param {api.LockOptions} options
- * @param {TaskMember[]} [parents]
+ * @param {TaskMember} [directory]
  */
-async function takeKey(source, key, options, parents) {
+async function takeKey(source, key, options, directory) {
 	const path = `${source.path}/${keyName(key)}`;
-	const [lock] = await takeLocks(source, [path], parseOptions(options), parents);
-	return lock;
+	return (await takeLocks(source, [path], parseOptions(options), directory))[0];
 }
 
 /**
  * @param {Grantor} source
  * @param {Iterable<api.Key>} keys
  * @param {api.LockOptions} options
- * @param {TaskMember[]} [parents]
+ * @param {TaskMember} [directory]
  */
-async function takeKeys(source, keys, options, parents) {
+async function takeKeys(source, keys, options, directory) {
 	const names = sortedNames(keys);
 	const paths = names.map((name) => `${source.path}/${name}`);
-	return new LockSet(names, await takeLocks(source, paths, parseOptions(options), parents));
+	const parsed = parseOptions(options);
+	return new LockSet(names, await takeLocks(source, paths, parsed, directory), parsed);
 }
 
 /**
- * Rejects as soon as the request is canceled. A file call cannot be canceled, so the request may still
- * be granted afterward, and is then released.
+ * Rejects as soon as the request is canceled. The request may still be granted afterward, and is then
+ * released.
  * @param {Grantor} source
  * @param {string} path
  * @param {TaskRequest} options
@@ -96,31 +102,10 @@ function request(source, path, options, stop) {
 	return new Promise((resolve, reject) => {
 		stop.throwIfCanceled();
 		stop.onCancel(reject);
-		let granted = source.request(path, options, stop);
-		if (options.invalidateOnError) granted = granted.then(markUnlessFinished);
-		granted.then(
-			(grant) => (stop.isCanceled ? grant.close().catch(reject) : resolve(grant)),
-			reject,
-		);
+		/** @param {Grant} grant */
+		const deliver = (grant) => (stop.isCanceled ? grant.close().catch(reject) : resolve(grant));
+		source.request(path, options, stop).then(deliver, reject);
 	});
-}
-
-/**
- * Makes the daemon mark the value invalid unless the lock ends normally. If the request itself asked
- * for that, withdrawing it just as it is granted would leave a mark, although no work was begun.
- * @param {Grant} grant
- */
-async function markUnlessFinished(grant) {
-	grant.marksOnClose = true;
-	try {
-		await grant.convert({ mode: grant.mode });
-		return grant;
-	} catch (error) {
-		await grant.close();
-		throw grant.isLost
-			? new LostError(`${grant.path}: ${describeLoss(grant)}`)
-			: explain(error, grant.path);
-	}
 }
 
 /**
@@ -132,7 +117,7 @@ async function markUnlessFinished(grant) {
 async function runAndRelease(held, work) {
 	let result;
 	try {
-		result = await (held.run ? held.run(() => work(held)) : work(held));
+		result = await (held[runAsCallback] ? held[runAsCallback](() => work(held)) : work(held));
 	} catch (cause) {
 		held[markUnfinished]?.();
 		await held.release().catch((loss) => {

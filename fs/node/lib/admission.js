@@ -1,8 +1,8 @@
 // Passes the requests for one key on to the daemon, whose queue decides who is next.
 //
-// Opens on different threads could overtake each other, so each starts when the previous one has
-// returned. A waiter in the daemon also costs a descriptor and counts toward max-waiters, so the tail
-// of a large crowd stays here until there is room.
+// A request may first have to open the channel, so each starts once the previous one has been sent. A
+// waiter in the daemon counts toward max-waiters, so the tail of a large crowd stays here until there
+// is room.
 //
 // A TTL protects other processes if this one hangs. They would have to wait out the TTL of each of its
 // waiters in turn, so requests with a TTL are passed on one at a time.
@@ -11,16 +11,16 @@
 // first, so they give the lock back, and ask again in their turn.
 "use strict";
 
-const { hasSpareDescriptor } = require("./descriptor-limit.js");
+const { limitCodes } = require("./burst.js");
 const { codeOf } = require("./errors.js");
 const { areCompatible } = require("./modes.js");
-const { outagePause } = require("./waiting.js");
 
 /** @import { Mode } from "../index.js" */
+/** @import { Preparation } from "./preparation.js" */
 /** @import { Grant, RequestOptions } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
-/** @typedef {{hasTtl: boolean, start: (result: void) => void}} Unsent */
+/** @typedef {{hasTtl: boolean, detectsDeadlocks: boolean, start: (result: void) => void}} Unsent */
 
 /**
  * @typedef {object} Sent
@@ -31,35 +31,42 @@ const { outagePause } = require("./waiting.js");
  */
 
 const maxWaitersPerKey = 256;
+const maxWaiters = 512; // of all keys, although each key may always have one
 const shareOfSpareWaiters = 1 / 16; // The user's other processes need the rest.
 
-/** The errors that can mean that there is no room for another waiter. */
-const limitCodes = ["ENOLCK", "ENOMEM", "EMFILE", "ENFILE"];
-
+/** @type {Map<string, Admission>} shared, so that all objects for one path keep one order */
+const admissions = new Map();
 let waiterCount = 0;
 
 class Admission {
-	/** @type {Set<Unsent>} the requests that have not been sent yet, oldest first */
-	#backlog = new Set();
-	/** @type {Set<Unsent>} those of them that have asked for deadlock detection */
-	#detectingBacklog = new Set();
-	/** @type {Set<Sent>} the requests that have been sent and have not ended, oldest first */
-	#sent = new Set();
+	/** @type {Set<Unsent> | undefined} the requests that have not been sent yet, oldest first */
+	#backlog;
+	/** How many of them have asked for deadlock detection. */
+	#detectingCount = 0;
+	/** @type {Sent[]} the requests that have been sent and have not ended, oldest first */
+	#sent = [];
 	#givingWayCount = 0;
 	#isOpening = false;
 	#waiterCount = 0;
-	#onWaiterGone = () => {};
-	#spareWaiters;
-	#onIdle;
+	#id;
+	#preparation;
 
 	/**
-	 * @param {object} owner
-	 * @param {() => number} owner.spareWaiters see Mount
-	 * @param {() => void} owner.onIdle called when the last request has ended
+	 * @param {string} id the requests with the same ID keep their order
+	 * @param {Preparation} preparation of the key's directory
 	 */
-	constructor({ spareWaiters, onIdle }) {
-		this.#spareWaiters = spareWaiters;
-		this.#onIdle = onIdle;
+	static of(id, preparation) {
+		return admissions.get(id) ?? new Admission(id, preparation);
+	}
+
+	/**
+	 * @param {string} id
+	 * @param {Preparation} preparation
+	 */
+	constructor(id, preparation) {
+		this.#id = id;
+		this.#preparation = preparation;
+		admissions.set(id, this);
 	}
 
 	/**
@@ -72,7 +79,7 @@ class Admission {
 		if (this.#isIdle) this.#isOpening = true;
 		else await this.#awaitTurn(options, stop);
 		const sent = { mode: options.mode, hasTtl: hasOwnTtl(options), stop };
-		this.#sent.add(sent);
+		this.#sent.push(sent);
 		let isQueued = false;
 		const onQueued = () => {
 			if (isQueued) return;
@@ -83,35 +90,25 @@ class Admission {
 		};
 		try {
 			for (;;) {
-				const otherWaiters = this.#waiterCount - (isQueued ? 1 : 0);
+				const wasFirst = this.#sent[0] === sent;
 				try {
 					const grant = await request(onQueued);
 					// A semaphore's files are never deleted, and giving way would cost the place in its queue.
 					if (options.isForSlot || !this.#hasPassedEarlier(sent)) return grant;
 					await this.#giveWay(sent, grant);
 				} catch (error) {
-					const isAlone = otherWaiters === 0 && this.#sent.size === 1;
-					if (isAlone || !limitCodes.includes(codeOf(error))) throw error;
-					if (isQueued) {
-						await stop.pause(outagePause);
-					} else if (this.#waiterCount === otherWaiters) {
-						await this.#awaitRoom();
-					}
+					if (wasFirst || !limitCodes.includes(codeOf(error))) throw error;
+					await this.#giveWay(sent); // The earlier requests may have taken the last room.
 				}
 				stop.throwIfCanceled();
 			}
 		} finally {
-			this.#sent.delete(sent);
-			const [first] = this.#sent;
-			first?.onFirst?.();
-			if (isQueued) {
-				this.#countWaiter(-1);
-				this.#onWaiterGone();
-			} else {
-				this.#isOpening = false;
-			}
+			this.#sent.splice(this.#sent.indexOf(sent), 1);
+			this.#sent[0]?.onFirst?.();
+			if (isQueued) this.#countWaiter(-1);
+			else this.#isOpening = false;
 			this.#startNext();
-			if (this.#isIdle) this.#onIdle();
+			if (this.#isIdle) admissions.delete(this.#id);
 		}
 	}
 
@@ -129,18 +126,19 @@ class Admission {
 	}
 
 	/**
-	 * Releases a grant that has come too soon, and waits until all earlier requests have ended.
+	 * Waits until all earlier requests have ended.
 	 * @param {Sent} sent
-	 * @param {Grant} grant
+	 * @param {Grant} [grant] one that has come too soon, and is released first
 	 */
 	async #giveWay(sent, grant) {
 		const isFirst = new Promise((/** @type {(result: void) => void} */ resume) => {
+			if (this.#sent[0] === sent) resume();
 			sent.onFirst = resume;
 			sent.stop.onCancel(() => resume());
 		});
 		this.#givingWayCount++;
 		try {
-			await grant.close();
+			await grant?.close();
 			sent.stop.throwIfCanceled();
 			await isFirst;
 		} finally {
@@ -154,9 +152,14 @@ class Admission {
 	 */
 	#awaitTurn(options, stop) {
 		return new Promise((/** @type {(result: void) => void} */ start, reject) => {
-			const unsent = { hasTtl: hasOwnTtl(options), start };
+			const unsent = {
+				hasTtl: hasOwnTtl(options),
+				detectsDeadlocks: options.detectDeadlocks,
+				start,
+			};
+			this.#backlog ??= new Set();
 			this.#backlog.add(unsent);
-			if (options.detectDeadlocks) this.#detectingBacklog.add(unsent);
+			if (unsent.detectsDeadlocks) this.#detectingCount++;
 			this.#startNext();
 			stop.onCancel((reason) => {
 				if (this.#leaveBacklog(unsent)) reject(reason);
@@ -166,18 +169,14 @@ class Admission {
 
 	/** @param {Unsent} unsent */
 	#leaveBacklog(unsent) {
-		this.#detectingBacklog.delete(unsent);
-		return this.#backlog.delete(unsent);
-	}
-
-	#awaitRoom() {
-		return new Promise((/** @type {(result: void) => void} */ resume) => {
-			this.#onWaiterGone = resume;
-		});
+		if (!this.#backlog?.delete(unsent)) return false;
+		if (unsent.detectsDeadlocks) this.#detectingCount--;
+		return true;
 	}
 
 	#startNext() {
-		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && hasSpareDescriptor(waiterCount);
+		if (!this.#backlog) return;
+		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && waiterCount < maxWaiters;
 		const hasRoom = this.#waiterCount === 0 || (isBelowLimits && this.#hasRoomForUser);
 		if (this.#isOpening || this.#givingWayCount > 0 || !hasRoom) return;
 		const [next] = this.#backlog;
@@ -188,14 +187,15 @@ class Admission {
 	}
 
 	get #hasRoomForUser() {
-		if (this.#detectingBacklog.size > 0) return true; // See hasRoomForTtl.
-		return waiterCount < this.#spareWaiters() * shareOfSpareWaiters;
+		if (this.#detectingCount > 0) return true; // See hasRoomForTtl.
+		const spareWaiters = this.#preparation.mount?.spareWaiters ?? Infinity;
+		return waiterCount < spareWaiters * shareOfSpareWaiters;
 	}
 
 	get #hasRoomForTtl() {
 		// The daemon can find a deadlock only among the requests that it has.
-		if (this.#detectingBacklog.size > 0) return true;
-		return ![...this.#sent].some((sent) => sent.hasTtl);
+		if (this.#detectingCount > 0) return true;
+		return !this.#sent.some((sent) => sent.hasTtl);
 	}
 
 	/** @param {1 | -1} change */

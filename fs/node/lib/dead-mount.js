@@ -29,7 +29,7 @@ class DeadMountWarner {
 		process.emitWarning(
 			`lockfs: ${error.message}, and no new mount has appeared; if the daemon is running again, ` +
 				"a container's volume still has the old mount: restart the container, and use the mount " +
-				"point's parent as its volume; see lockfs help install",
+				"point's parent as its volume; see lockfs help containers",
 		);
 	}
 }

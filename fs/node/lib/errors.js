@@ -42,7 +42,6 @@ const requestErrors = {
 	ECONNABORTED: [DisconnectedError, "the lockfs daemon has exited"],
 };
 
-const needsUpgrade = "needs lockfs 0.10 or later; upgrade the daemon";
 const noMount = "not on a lockfs mount with the lock view; is the daemon running?";
 
 /** @type {Explanations} */
@@ -50,25 +49,33 @@ const directoryErrors = {
 	...requestErrors,
 	ENOENT: [NotMountedError, noMount],
 	ENOTSUP: [NotMountedError, noMount],
-	EINVAL: [LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"],
-	EPERM: [LockError, "only the directory's owner can make it ephemeral; chown it"],
-	ENOTEMPTY: [
-		LockError,
-		"it has files to keep; pass keepValues: true, or give the keys a new directory",
-	],
-	EEXIST: [LockError, "it is ephemeral and cannot keep values; use a new directory"],
 };
 
 /** @type {Explanations} */
 const semaphoreErrors = {
 	...directoryErrors,
-	EINVAL: [UnsupportedError, `Slots ${needsUpgrade}`],
 	EPERM: [LockError, "only the directory's owner can set its number of slots; chown it"],
 };
 
-/** @param {string} feature */
-function unsupported(feature) {
-	return new UnsupportedError(`${feature} ${needsUpgrade}`);
+/** @type {Explanations} */
+const memberErrors = {
+	...requestErrors,
+	EBUSY: [BusyError, "the name is taken"],
+	EEXIST: [LockError, "the name has a stored value, which registering would erase"],
+	EFBIG: [LockError, "the value is too large"],
+	ENOENT: [NotMountedError, "the directory or its mount is gone"],
+};
+
+const sublockExample = "locks.usingDirectory((directory) => directory.using(key, work))";
+
+/**
+ * Returns the error for a way to pass a directory's lock that is not a sublock.
+ * @param {string} form
+ */
+function inheritanceError(form) {
+	return new TypeError(
+		`${form} is not supported, because only a sublock passes a directory's lock: ${sublockExample}`,
+	);
 }
 
 /** @param {{lossCause: string}} grant */
@@ -142,9 +149,11 @@ module.exports = {
 	describeLoss,
 	directoryErrors,
 	explain,
+	inheritanceError,
 	isOutage,
+	memberErrors,
 	restoreError,
 	semaphoreErrors,
+	sublockExample,
 	systemError,
-	unsupported,
 };

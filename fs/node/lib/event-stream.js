@@ -1,29 +1,25 @@
 // Hears of a key's changes from its event stream, or from its directory's while it has no file. The
 // feed says when the stream has something to read, so no thread waits for it.
-//
-// For watchAll and observeAll, the key's file is the directory's lock file.
 "use strict";
 
 const { constants } = require("node:fs");
 const { basename, dirname } = require("node:path");
 const { clearTimeout, setTimeout } = require("node:timers");
 
-const { codeOf, systemError, unsupported } = require("./errors.js");
-const { Feed } = require("./feed.js");
-const { isDirectoryLock } = require("./keys.js");
+const { codeOf, systemError } = require("./errors.js");
 const { parseLines } = require("./lines.js");
 const { Descriptor } = require("./threads.js");
 const { Flag, now } = require("./waiting.js");
 
+/** @import { Feed } from "./feed.js" */
 /** @import { Preparation } from "./preparation.js" */
-/** @import { FeedMember, FollowCall, Subscription } from "./types.js" */
+/** @import { FeedMember, KeyCall, Subscription } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
 // The key is also read without an event, at growing intervals. Another host's event can arrive before
-// its list of holders, a new stream can miss a grant, and after a downgrade the feed ignores streams.
-// For a directory, no event marks a change of permissions, or the end of a Roster's wait.
-const firstRecheckDelays = { observe: 100, watch: 5000, observeAll: 1000, watchAll: 1000 }; // ms
-const maxRecheckDelays = { observe: 5000, watch: 5000, observeAll: 1000, watchAll: 1000 }; // ms
+// its list of holders, and a new stream can miss a grant.
+const firstRecheckDelays = { observe: 100, watch: 5000 }; // ms
+const maxRecheckDelay = 5000; // ms
 
 // No event says that a directory above the key was renamed, or that a missing one is back.
 const maxStreamAge = 4000; // ms after which a recheck opens the stream again
@@ -49,7 +45,6 @@ class EventStream {
 	#openedAt = 0;
 	#mustReopen = true;
 	#isRecheckDue = false;
-	#wasInJeopardy = false;
 	/** @type {NodeJS.Timeout | undefined} */
 	#recheckTimer;
 	#isReadable = new Flag();
@@ -57,7 +52,7 @@ class EventStream {
 	/**
 	 * @param {Preparation} preparation of the key's directory
 	 * @param {string} path
-	 * @param {FollowCall} call
+	 * @param {KeyCall} call
 	 * @param {Cancellation} stop
 	 */
 	constructor(preparation, path, call, stop) {
@@ -94,14 +89,13 @@ class EventStream {
 
 	async catchUp() {
 		try {
-			const feed = this.#stream?.feed ?? (await this.#openFeed());
-			feed.requireOpen(this.#call);
+			const feed = this.#stream?.feed ?? (await this.#preparation.findFeed());
+			if (!feed.isOpen) throw systemError("ENOTCONN", this.#path);
 			if (feed.isSilent) throw systemError("EIO", this.#path);
 			await feed.checkLease(dirname(this.#path));
 			if (this.#mustReopen || !this.#stream) await this.#reopen(feed);
 		} catch (error) {
 			const code = codeOf(error);
-			if (code === "EINVAL") throw unsupported(this.#call);
 			if (!["ENOENT", "ENXIO", "ESTALE"].includes(code)) throw error;
 			this.#preparation.forget();
 			if (code === "ENXIO") throw systemError("ENOTCONN", this.#path); // It is another daemon.
@@ -113,14 +107,9 @@ class EventStream {
 		}
 	}
 
-	takeJeopardy() {
-		const wasInJeopardy = this.#wasInJeopardy;
-		this.#wasInJeopardy = false;
-		return wasInJeopardy;
-	}
-
-	noteReady() {
-		this.#isReadable.set();
+	/** @param {string} kind */
+	receive(kind) {
+		if (kind === "ready") this.#isReadable.set();
 	}
 
 	noteSilence() {
@@ -138,17 +127,8 @@ class EventStream {
 		if (this.#stop.isCanceled) return;
 		this.#recheckTimer = setTimeout(() => {
 			this.wake();
-			this.#recheckAfter(Math.min(delay * 2, maxRecheckDelays[this.#call]));
+			this.#recheckAfter(Math.min(delay * 2, maxRecheckDelay));
 		}, delay).unref();
-	}
-
-	async #openFeed() {
-		const preparation = this.#preparation;
-		// A program that follows the whole directory must not set it up.
-		const mount = isDirectoryLock(this.#path)
-			? await preparation.findMount()
-			: await preparation.runForWatch();
-		return Feed.of(preparation.path, mount);
 	}
 
 	/** @param {Feed} feed */
@@ -183,7 +163,7 @@ class EventStream {
 		try {
 			const descriptor = await Descriptor.open(
 				feed.mount.cluster,
-				["open", alias, [""], flags],
+				["open", alias, flags],
 				this.#stop,
 			);
 			this.#close();
@@ -203,7 +183,7 @@ class EventStream {
 		this.#stream = undefined;
 		feed.leave(tag);
 		// The lane runs its calls in order, so no read can follow the close.
-		descriptor.close(feed.mount.events, "close").catch(() => {});
+		descriptor.close(feed.mount.events).catch(() => {});
 	}
 
 	/** Reports whether any of the unread events can have changed the key. */
@@ -221,18 +201,8 @@ class EventStream {
 		}
 		if (text !== "") this.#isReadable.set(); // There may be more.
 		const events = parseLines(text).filter(({ kind, fields }) => this.#isRelevant(kind, fields));
-		this.#mustReopen = events.some(({ kind, fields }) => this.#mayReplaceFile(kind, fields));
-		this.#wasInJeopardy ||= events.some(({ kind }) => kind === "jeopardy" || kind === "safe");
+		this.#mustReopen = events.some(({ kind }) => nameEvents.includes(kind));
 		return events.length > 0;
-	}
-
-	/**
-	 * @param {string} kind
-	 * @param {Record<string, string>} fields
-	 */
-	#mayReplaceFile(kind, fields) {
-		const isAboutAKey = "path" in fields && !("dir" in fields);
-		return nameEvents.includes(kind) && !(isDirectoryLock(this.#path) && isAboutAKey);
 	}
 
 	/**
@@ -244,7 +214,6 @@ class EventStream {
 			return basename(fields.path) === basename(this.#path);
 		}
 		if (lockEvents.includes(kind)) {
-			if (this.#call === "observeAll") return kind !== "granted"; // It appears with its value.
 			return this.#call === "observe" && (fields.mode !== "NL" || kind === "converted");
 		}
 		return !ignoredEvents.includes(kind);

@@ -4,9 +4,12 @@
 const { areCompatible, intents } = require("./modes.js");
 
 /** @import { Mode } from "../index.js" */
+/** @import { FakeMember } from "./fake-member.js" */
 /** @import { FakeFile } from "./fake.js" */
 
 class FakeQueues {
+	/** @type {Map<string, FakeMember>} by path; a member excludes the locks on its own file only */
+	members = new Map();
 	#directoryLock;
 	/** @type {Map<string, FakeFile[]>} each file's holders, and then its waiters in order */
 	#queues = new Map();
@@ -78,6 +81,13 @@ class FakeQueues {
 		}
 	}
 
+	/** @param {string} path */
+	removeMember(path) {
+		this.members.delete(path);
+		const [first] = this.filesOf(path);
+		if (first) this.update(first);
+	}
+
 	/** @param {FakeFile} file */
 	#grant(file) {
 		const files = this.filesOf(file.path);
@@ -114,6 +124,7 @@ class FakeQueues {
 
 	/** @param {FakeFile} waiter */
 	#isBlocked(waiter) {
+		if (this.members.has(waiter.path) && waiter.pending?.mode !== "nl") return true;
 		return !this.#blockersOf(waiter).next().done;
 	}
 

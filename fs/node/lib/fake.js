@@ -5,14 +5,16 @@ const { hostname } = require("node:os");
 const { basename } = require("node:path");
 
 const { systemError } = require("./errors.js");
+const { FakeListStream } = require("./fake-list-stream.js");
+const { FakeMember } = require("./fake-member.js");
 const { FakeQueues } = require("./fake-queues.js");
 const { directoryLockOf, isDirectoryLock } = require("./keys.js");
-const { escapeField } = require("./lines.js");
 const { canWrite } = require("./modes.js");
 const { Flag } = require("./waiting.js");
 
 /** @import { Mode } from "../index.js" */
-/** @import { ConversionRequest, Grant, LockSource, TaskRequest } from "./types.js" */
+/** @import { Listing } from "./listing.js" */
+/** @import { ConversionRequest, Grant, ListSubject, LockSource, TaskRequest } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
 /** @implements {LockSource} */
@@ -27,7 +29,7 @@ class FakeDirectory {
 	lastToken = 0n;
 	#keepValues;
 	#slotCount;
-	/** @type {Set<{path: string, hasChanged: Flag}>} */
+	/** @type {Set<{noteChange(path: string): void}>} */
 	#subscribers = new Set();
 
 	/** @param {{path?: string, keepValues: boolean, slotCount?: number}} options */
@@ -36,10 +38,6 @@ class FakeDirectory {
 		this.queues = new FakeQueues(directoryLockOf(path));
 		this.#keepValues = keepValues;
 		this.#slotCount = slotCount;
-	}
-
-	forWatch() {
-		return this;
 	}
 
 	start() {
@@ -53,6 +51,7 @@ class FakeDirectory {
 	 */
 	request(path, options, stop) {
 		const { mode, timeout, ttl } = options;
+		if (this.#isUnusedKey(path)) this.invalidPaths.add(path); // It has no history.
 		return new FakeFile(this, path, options).convert({ mode, ttl, isTry: timeout === 0 }, stop);
 	}
 
@@ -66,11 +65,9 @@ class FakeDirectory {
 		return Buffer.from(this.values.get(path) ?? "");
 	}
 
-	async readListing() {
-		const listed = [...this.values].filter(([path, value]) => {
-			return value.length > 0 && !isDirectoryLock(path);
-		});
-		return listed.map(([path, value]) => this.#describeValue(path, value)).join("");
+	/** @param {string} path */
+	readLocalValue(path) {
+		return this.readValue(path);
 	}
 
 	/** @param {string} path */
@@ -114,15 +111,58 @@ class FakeDirectory {
 	 * @param {Cancellation} stop
 	 */
 	subscribe(path, _call, stop) {
-		const subscriber = { path, hasChanged: new Flag() };
-		subscriber.hasChanged.set();
-		this.#subscribers.add(subscriber);
-		stop.onCancel(() => this.#subscribers.delete(subscriber));
+		const hasChanged = new Flag();
+		hasChanged.set();
+		/** @param {string} changedPath */
+		const noteChange = (changedPath) => {
+			if (changedPath === path) hasChanged.set();
+		};
+		this.#addSubscriber({ noteChange }, stop);
 		return {
-			next: () => subscriber.hasChanged.take(),
-			wake: () => subscriber.hasChanged.set(),
+			next: () => hasChanged.take(),
+			wake: () => hasChanged.set(),
 			catchUp: async () => {},
 		};
+	}
+
+	/**
+	 * @param {ListSubject} subject
+	 * @param {Listing<any>} listing
+	 * @param {Cancellation} ended
+	 */
+	followList(subject, listing, ended) {
+		const stream = new FakeListStream(this, subject, listing);
+		this.#addSubscriber(stream, ended);
+		return stream;
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {Buffer} value
+	 */
+	newMember(path, value) {
+		return new FakeMember(this, path, value);
+	}
+
+	/**
+	 * Returns a file's member, or its holders except those in NL.
+	 * @param {string} path
+	 * @returns {(FakeFile | FakeMember)[]}
+	 */
+	holdersOf(path) {
+		const member = this.queues.members.get(path);
+		return member ? [member] : this.queues.filesOf(path).filter((file) => file.mode !== "nl");
+	}
+
+	/**
+	 * Returns a file's member, or the holder that has set its value.
+	 * @param {string} path
+	 */
+	authorOf(path) {
+		if (this.invalidPaths.has(path)) return undefined;
+		/** @param {FakeFile} file */
+		const isAuthor = (file) => file.hasWritten && canWrite(file.mode) && !file.isLost;
+		return this.queues.members.get(path) ?? this.queues.filesOf(path).find(isAuthor);
 	}
 
 	/** @param {string} path */
@@ -130,34 +170,44 @@ class FakeDirectory {
 		const holders = this.queues.filesOf(path).filter((file) => file.isHeld);
 		for (const file of holders) file.markInvalid();
 		for (const file of holders) file.noteLoss("it was revoked");
+		void this.queues.members.get(path)?.leave();
 	}
 
 	/** @param {string} path */
 	noteChange(path) {
-		const isEphemeral = !this.#keepValues && !isDirectoryLock(path);
-		if (isEphemeral && this.queues.filesOf(path).length === 0) {
+		if (this.#isUnusedKey(path)) {
 			this.values.delete(path);
 			this.invalidPaths.delete(path);
 		}
-		for (const subscriber of this.#subscribers) {
-			if (subscriber.path === path || isDirectoryLock(subscriber.path)) subscriber.hasChanged.set();
-		}
+		for (const subscriber of this.#subscribers) subscriber.noteChange(path);
 	}
 
 	/**
+	 * Erases the value that a leader has set.
 	 * @param {string} path
-	 * @param {Buffer} value
 	 */
-	#describeValue(path, value) {
-		const writer = this.queues.filesOf(path).find((file) => {
-			return file.hasWritten && canWrite(file.mode) && !file.isLost;
-		});
-		let line = `value name=${basename(path)}`;
-		if (writer && !this.invalidPaths.has(path)) {
-			const host = escapeField(Buffer.from(hostname()));
-			line += ` host=${host} pid=${process.pid} token=${writer.token}`;
-		}
-		return `${line} data=${escapeField(value)}\n`;
+	endTerm(path) {
+		if (this.#keepValues) return;
+		this.values.delete(path);
+		this.invalidPaths.add(path);
+	}
+
+	/**
+	 * Reports whether a key would have no file on a mount.
+	 * @param {string} path
+	 */
+	#isUnusedKey(path) {
+		if (this.#keepValues || isDirectoryLock(path)) return false;
+		return this.queues.filesOf(path).length === 0 && !this.values.get(path)?.length;
+	}
+
+	/**
+	 * @param {{noteChange(path: string): void}} subscriber
+	 * @param {Cancellation} stop
+	 */
+	#addSubscriber(subscriber, stop) {
+		this.#subscribers.add(subscriber);
+		stop.onCancel(() => this.#subscribers.delete(subscriber));
 	}
 
 	/**
@@ -166,8 +216,7 @@ class FakeDirectory {
 	 * @param {string} subject
 	 */
 	#list(paths, subject) {
-		const files = paths.flatMap((path) => this.queues.filesOf(path));
-		const holders = files.filter((file) => file.mode !== "nl");
+		const holders = paths.flatMap((path) => this.holdersOf(path));
 		const self = { host: hostname(), pid: process.pid, command: basename(process.title) };
 		return holders.map(({ path, mode, token, since, hasWritten }) => {
 			return { ...self, path: path === subject ? "" : path, mode, token, since, hasWritten };
@@ -195,10 +244,10 @@ class FakeFile {
 	isLost = false;
 	lossCause = "";
 	isWanted = false;
-	marksOnClose = false;
 	reasonToStepDown = "";
 	onChange = () => {};
 	#directory;
+	#hasTermValue = false;
 	/** @type {NodeJS.Timeout | undefined} */
 	#expiry;
 
@@ -212,8 +261,6 @@ class FakeFile {
 		this.path = path;
 		this.options = options;
 	}
-
-	requireCurrent() {}
 
 	/**
 	 * @param {ConversionRequest} request
@@ -252,6 +299,7 @@ class FakeFile {
 	noteLoss(cause = "") {
 		this.lossCause ||= cause;
 		this.isLost = true;
+		this.#endTerm();
 		this.pending?.refuse(systemError("EIO", this.path));
 		// As on a mount, a leader's successor waits for it. That is left out for a leader with a TTL,
 		// because a test may keep it running until its successor has been elected.
@@ -268,6 +316,7 @@ class FakeFile {
 	/** @param {Buffer} value */
 	async commit(value) {
 		this.hasWritten = true;
+		this.#hasTermValue = this.options.isLeader && value.length > 0;
 		this.#directory.values.set(this.path, Buffer.from(value));
 		this.#directory.invalidPaths.delete(this.path);
 		this.#directory.noteChange(this.path);
@@ -275,7 +324,8 @@ class FakeFile {
 
 	async close({ isFinished } = { isFinished: true }) {
 		if (!this.isHeld) return;
-		if (this.marksOnClose && !isFinished) this.markInvalid();
+		if (this.options.invalidateOnError && !isFinished) this.markInvalid();
+		this.#endTerm();
 		clearTimeout(this.#expiry);
 		this.isHeld = false;
 		this.#update();
@@ -291,6 +341,7 @@ class FakeFile {
 			this.since = new Date();
 			this.hasWritten = false;
 		}
+		if (!canWrite(mode)) this.#endTerm();
 		this.pending = undefined;
 		this.mode = mode;
 		this.isHeld = true;
@@ -302,6 +353,11 @@ class FakeFile {
 			if (ttl < Infinity) this.#expiry = setTimeout(() => this.noteLoss("its TTL expired"), ttl);
 		}
 		this.#directory.noteChange(this.path);
+	}
+
+	#endTerm() {
+		if (this.#hasTermValue) this.#directory.endTerm(this.path);
+		this.#hasTermValue = false;
 	}
 
 	#update() {

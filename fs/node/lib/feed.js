@@ -1,21 +1,20 @@
-// A feed is the one file on which the daemon reports its lease, and the grants and losses of all of
-// this process's requests on a mount. A thread blocks on it. See "Feeds" in the manual's protocol.md.
+// A feed is the one file on which the daemon reports its lease, and answers all of this process's
+// requests on a mount. A thread blocks on it. See "Feeds" in the manual's protocol.md.
 "use strict";
 
 const { randomInt } = require("node:crypto");
 const { setTimeout } = require("node:timers");
 
-const { codeOf, DisconnectedError, unsupported } = require("./errors.js");
-const { parseLines, unescapeField } = require("./lines.js");
-const { Lane, pools, sharedNumber, ThreadError } = require("./threads.js");
+const { codeOf } = require("./errors.js");
+const { fieldOf } = require("./lines.js");
+const { Loop, LoopControl } = require("./loop.js");
+const { areDescriptorsPerThread, pools, ThreadError } = require("./threads.js");
 const { Deadline, within } = require("./waiting.js");
 
 /** @import { Mount } from "./mount.js" */
-/** @import { FeedMember, FeedReport, ReportedGrant } from "./types.js" */
+/** @import { FeedMember, FeedReport } from "./types.js" */
 
-// An unused feed is closed, because it keeps the mount busy. A daemon that has no feeds is asked
-// again after the same time, because it may have been upgraded.
-const maxIdleTime = 1000; // ms
+const maxIdleTime = 1000; // ms before an unused feed is closed, because it keeps the mount busy
 
 // These are shares of the session TTL, as in the Go package fs/lease.
 const safetyMargin = 1 / 40;
@@ -27,28 +26,32 @@ const maxReportDelay = 1000; // ms; a daemon that is running reports four times 
 const leaderGrace = 2000; // ms that a leader has to stop
 const leaseIsEnding = "this host's lease is about to expire";
 
+/** A read fails with one of these if the daemon has exited. */
+const exitCodes = ["ENOTCONN", "ECONNABORTED"];
+
 /** @type {Map<Mount, Feed>} the feed for new requests */
 const currentFeeds = new Map();
-let lastIdleFeedEnded = Promise.resolve();
 
 class Feed {
 	id = randomInt(1, 2 ** 48);
 	isOpen = false;
 	/** Whether the lease has run out, and no new one was reported since. */
 	isSilent = false;
+	/** Stops the threads that read the feed and write to its channel. */
+	control = new LoopControl();
 	#directory;
 	#opened;
-	#onEnd = () => {};
-	#shouldStop = sharedNumber();
+	#hasEnded = false;
 	#lastTag = 0;
-	#wasUsed = false;
 	#isDraining = false;
 	/** @type {((isDraining: boolean) => void)[]} */
 	#drainQuestions = [];
 	/** @type {Map<number, FeedMember>} */
 	#members = new Map();
-	/** @type {(() => void)[]} delivers grants, and what must not overtake them */
-	#deliveries = [];
+	/** @type {Map<number, FeedMember>} those of the members that lead or campaign */
+	#leaders = new Map();
+	/** @type {string[]} grants, and what must not overtake them, until the lease is valid */
+	#heldBackLines = [];
 	#deadline = new Deadline(() => this.#noteSilence());
 	/** No successor waits for a leader whose lease has expired, so leaders are told earlier. */
 	#leaderDeadline = new Deadline(() => this.#deposeLeaders(leaseIsEnding));
@@ -65,8 +68,7 @@ class Feed {
 	}
 
 	/**
-	 * Returns the feed of a directory's mount. It is not open if the daemon has no feeds, or if
-	 * there is no thread to read it.
+	 * Returns the feed of a directory's mount.
 	 * @param {string} directory
 	 * @param {Mount} mount
 	 */
@@ -76,7 +78,6 @@ class Feed {
 			currentFeeds.set(mount, feed);
 			try {
 				await feed.#opened;
-				feed.#wasUsed = true;
 				return feed;
 			} catch (error) {
 				feed.retire();
@@ -94,6 +95,10 @@ class Feed {
 		this.#directory = directory;
 		this.mount = mount;
 		this.#opened = this.#open();
+	}
+
+	get memberCount() {
+		return this.#members.size;
 	}
 
 	/** If this is false, the host may have a lease that was not reported yet. */
@@ -129,29 +134,6 @@ class Feed {
 		return Object.assign(/** @type {Error} */ (error), { feed: this });
 	}
 
-	/** @param {string} feature what cannot do without a feed */
-	requireOpen(feature) {
-		if (this.isOpen) return;
-		if (!this.mount.isCurrent) throw unsupported(feature);
-		throw new DisconnectedError(`${feature}: the daemon has exited, or no thread can start`);
-	}
-
-	/**
-	 * For a feed that is not open, reports whether a new request would get one that is.
-	 * @param {{mustAsk: boolean}} options whether to ask a daemon that has recently refused a feed
-	 */
-	async hasSuccessor({ mustAsk }) {
-		this.retire();
-		try {
-			const latest = await Feed.of(this.#directory, this.mount);
-			if (latest.isOpen || !mustAsk) return latest.isOpen;
-			latest.retire();
-			return (await Feed.of(this.#directory, this.mount)).isOpen;
-		} catch {
-			return false; // The daemon is gone, which each lock finds out by itself.
-		}
-	}
-
 	/**
 	 * Returns the tag for a new request.
 	 * @param {FeedMember} member
@@ -159,157 +141,123 @@ class Feed {
 	join(member) {
 		this.#lastTag++;
 		this.#members.set(this.#lastTag, member);
+		if (member.isLeader) this.#leaders.set(this.#lastTag, member);
 		return this.#lastTag;
 	}
 
 	/** @param {number} tag */
 	leave(tag) {
 		this.#members.delete(tag);
+		this.#leaders.delete(tag);
 		if (this.#members.size === 0) this.#idleTimer?.refresh();
+	}
+
+	/**
+	 * A leader that was elected earlier has the deadline's timer, which allows for old reports.
+	 * @param {FeedMember} leader
+	 */
+	checkNewLeader(leader) {
+		if (this.#leaderDeadline.hasPassed) leader.depose?.(leaseIsEnding);
 	}
 
 	/** Makes later requests open a new feed. This one keeps serving its members. */
 	retire() {
-		if (this.#isCurrent) currentFeeds.delete(this.mount);
+		if (currentFeeds.get(this.mount) === this) currentFeeds.delete(this.mount);
 	}
 
-	get #isCurrent() {
-		return currentFeeds.get(this.mount) === this;
-	}
-
-	async #open() {
-		const path = `${this.#directory}/.lock@events,feed=${this.id}`;
-		try {
-			await this.#startReading(path).catch(async (error) => {
-				if (!(error instanceof ThreadError)) throw error;
-				await lastIdleFeedEnded; // That frees a thread.
-				await this.#startReading(path);
-			});
-		} catch (error) {
-			const isUnsupported = codeOf(error) === "EINVAL" || error instanceof ThreadError;
-			if (!isUnsupported) throw error;
-		}
-		this.#idleTimer = setTimeout(() => this.#closeIfUnused(), maxIdleTime).unref();
-	}
-
-	/** @param {string} path */
-	#startReading(path) {
-		return new Promise((resolve, reject) => {
-			new Lane(pools.feeds).submit({
-				call: ["readFeed", path, this.#shouldStop],
-				onReport: (report) => {
-					if (!this.isOpen) resolve(undefined);
-					this.isOpen = true;
-					this.#receive(report);
-				},
-				resolve: () => this.#end(),
-				reject: (error) => (this.isOpen ? this.#end(error) : reject(error)),
-			});
-		});
-	}
-
-	#closeIfUnused() {
-		if (this.#members.size > 0) return;
-		if (!this.isOpen && this.#wasUsed && this.#isCurrent) {
-			void this.#askAgain();
-			return;
-		}
-		this.retire();
-		Atomics.store(this.#shouldStop, 0, 1);
-		if (!this.isOpen) return;
-		lastIdleFeedEnded = new Promise((resolve) => {
-			this.#onEnd = resolve;
-		});
-	}
-
-	/** Asks a daemon without feeds again, while requests continue without waiting for its answer. */
-	async #askAgain() {
-		const successor = new Feed(this.#directory, this.mount);
-		try {
-			await successor.#opened;
-			if (this.#isCurrent) currentFeeds.set(this.mount, successor);
-		} catch {
-			this.retire();
-		}
-	}
-
-	/** @param {unknown} [error] */
-	#end(error) {
+	/**
+	 * Ends the feed and its channel. The holders hear of it before their locks can pass on.
+	 * @param {unknown} [cause]
+	 */
+	close(cause) {
+		if (this.#hasEnded) return;
+		this.#hasEnded = true;
 		this.isOpen = false;
 		this.retire();
-		if (error instanceof ThreadError) {
-			this.#members.forEach((member) => member.noteThreadError?.(error));
-		}
 		this.#noteDraining(true); // To a request that was refused, the daemon has finished its drain.
 		this.#deadline.stop();
 		this.#leaderDeadline.stop();
-		this.#members.forEach((member) => member.noteFeedEnd());
-		this.#onEnd();
+		const releases = [...this.#members.values()].map((member) => member.noteFeedEnd?.(cause));
+		this.#members.clear();
+		this.#leaders.clear();
+
+		// After a crash, the next daemon keeps the old locks only while the old mount is in use. So the
+		// writer keeps its descriptor until their holders have stopped.
+		const stop = () => this.control.stop();
+		if (exitCodes.includes(codeOf(cause))) void Promise.all(releases).then(stop);
+		else stop();
+	}
+
+	async #open() {
+		const reader = new Loop(pools.feeds, this.control, {
+			onReport: (report) => this.#receive(report),
+			onEnd: (error) => this.#noteReaderEnd(error),
+		});
+		await reader.start("readFeed", `${this.#directory}/.lock@events,feed=${this.id}`);
+		this.isOpen = !this.#hasEnded;
+		const closeIfUnused = () => {
+			if (this.#members.size === 0) this.close();
+		};
+		this.#idleTimer = setTimeout(closeIfUnused, maxIdleTime).unref();
+	}
+
+	/**
+	 * A daemon that exits makes the read fail. A feed ends without an error if the writer was
+	 * terminated and its descriptor has closed with it, and that news can overtake the writer's exit.
+	 * @param {unknown} error
+	 */
+	#noteReaderEnd(error) {
+		if (this.#hasEnded) return;
+		const hasWriterEnded = !error && areDescriptorsPerThread;
+		this.close(hasWriterEnded ? new ThreadError("it has exited", { wasRunning: true }) : error);
 	}
 
 	/** @param {FeedReport} report */
 	#receive({ text, askedAt }) {
-		for (const { kind, fields } of parseLines(text)) {
-			const member = this.#members.get(Number(fields.tag));
-			if (kind === "lease") {
-				this.#noteLease(fields, askedAt);
-			} else if (member) {
-				this.#passOn(member, kind, fields);
-			}
-		}
+		if (this.#hasEnded) return;
+		const lines = text.split("\n");
+		this.#noteLease(lines.shift() ?? "", askedAt);
 
 		// If this process or the daemon was stopped, a grant may be out of date. A later report then
 		// brings either its loss or a valid lease.
-		if (this.#deadline.hasPassed) return;
+		const hasLease = !this.#deadline.hasPassed;
+		const mustHoldBack = !hasLease || this.#heldBackLines.length > 0;
+		for (const line of lines) {
+			if (mustHoldBack && /^(granted|converted|blocking) /.test(line)) {
+				this.#heldBackLines.push(line);
+			} else {
+				this.#passOn(line);
+			}
+		}
+		if (!hasLease) return;
 		this.isSilent = false;
-		for (const deliver of this.#deliveries.splice(0)) deliver();
+		for (const line of this.#heldBackLines.splice(0)) this.#passOn(line);
 	}
 
-	/**
-	 * @param {FeedMember} member
-	 * @param {string} kind
-	 * @param {Record<string, string>} fields
-	 */
-	#passOn(member, kind, fields) {
-		if (kind === "granted") {
-			this.#deliveries.push(() => {
-				// A leader that was elected earlier has the deadline's timer, which allows for old reports.
-				const isNew = member.noteGrant?.(parseGrant(fields));
-				if (isNew && this.#leaderDeadline.hasPassed) member.deposeIfLeader?.(leaseIsEnding);
-			});
-		} else if (kind === "converted") {
-			const outcome = { id: Number(fields.id), errno: Number(fields.errno), ...parseGrant(fields) };
-			this.#deliveries.push(() => member.noteConversion?.(outcome));
-		} else if (kind === "blocking") {
-			this.#deliveries.push(() => member.noteBlocking?.());
-		} else if (kind === "failed") {
-			member.noteFailure?.(Number(fields.errno));
-		} else if (kind === "lost") {
-			member.noteLoss?.(unescapeField(fields.reason));
-		} else if (kind === "ready") {
-			member.noteReady?.();
-		}
+	/** @param {string} line */
+	#passOn(line) {
+		const member = this.#members.get(Number(fieldOf(line, " tag=")));
+		member?.receive?.(line.slice(0, line.indexOf(" ")), line);
 	}
 
 	#noteSilence() {
 		this.isSilent = true;
-		this.#members.forEach((member) => member.noteSilence());
+		this.#members.forEach((member) => member.noteSilence?.());
 	}
 
 	/**
-	 * @param {Record<string, string>} fields
+	 * @param {string} line
 	 * @param {number} askedAt
 	 */
-	#noteLease(fields, askedAt) {
-		const ttl = Number(fields.ttl);
-		const deadline = askedAt + Number(fields.left) - ttl * safetyMargin;
+	#noteLease(line, askedAt) {
+		const ttl = Number(fieldOf(line, " ttl="));
+		const deadline = askedAt + Number(fieldOf(line, " left=")) - ttl * safetyMargin;
 		const grace = Math.min(leaderGrace, ttl * maxGrace);
 		this.#leaderDeadline.extend(deadline - grace, ttl * timeToAnswer);
 		this.#deadline.extend(deadline, ttl * timeToAnswer);
-		this.mount.isLinearizable = fields.linearizable === "1";
-		this.mount.spareWaiters = Number(fields.spare ?? Infinity);
-		this.#noteDraining(fields.draining === "1");
-		this.mount.lastLease = { sessionTTL: ttl, isDraining: this.#isDraining };
+		this.mount.spareWaiters = Number(fieldOf(line, " spare=") || Infinity);
+		this.#noteDraining(fieldOf(line, " draining=") === "1");
+		this.mount.isDraining = this.#isDraining;
 		if (this.#isDraining) this.#deposeLeaders("the daemon is shutting down");
 	}
 
@@ -321,20 +269,8 @@ class Feed {
 
 	/** @param {string} reason */
 	#deposeLeaders(reason) {
-		this.#members.forEach((member) => member.deposeIfLeader?.(reason));
+		this.#leaders.forEach((leader) => leader.depose?.(reason));
 	}
-}
-
-/**
- * @param {Record<string, string>} fields
- * @returns {ReportedGrant}
- */
-function parseGrant(fields) {
-	return {
-		token: BigInt(fields.token ?? 0),
-		valueSize: Number(fields.size),
-		isValid: "valid" in fields ? fields.valid === "1" : undefined,
-	};
 }
 
 module.exports = { Feed, leaderGrace };

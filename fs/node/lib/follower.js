@@ -6,52 +6,44 @@ const { deadMounts } = require("./dead-mount.js");
 const { explain, isOutage } = require("./errors.js");
 const { Cancellation, Flag, limitRequest, outagePause } = require("./waiting.js");
 
-/** @import { LockSource, Subscription } from "./types.js" */
-/** @import { Subject } from "./watch.js" */
+/** @import { Cursor, LockSource, Subject, Subscription } from "./types.js" */
 
 /**
- * @template T
- * @typedef {{state: T | null, fingerprint: string | null}} Reading null stands for an outage
- */
-
-/**
- * @template T
+ * @template S
  * @typedef {object} Wait
- * @property {Reading<T> | undefined} last what the iterator already has
+ * @property {Cursor<S, any>} cursor
  * @property {number} firstRead the number of the first read that is recent enough
- * @property {(reading: Reading<T>) => void} resolve
+ * @property {(result: any) => void} resolve
  */
 
-/** @template T */
+/** @template S */
 class Follower {
-	#subject;
 	#reader;
-	#source;
 	#path;
 	#iteratorCount = 0;
 	/** Canceled when the last iterator has left, or with an error for all of them. */
 	#ended = new Cancellation();
-	/** @type {Set<Wait<T>>} */
+	/** @type {Set<Wait<S>>} */
 	#waits = new Set();
 	#hasNewWait = new Flag();
 	/** @type {Subscription | undefined} */
 	#changes;
-	/** @type {Reading<T> | undefined} */
+	/** @type {S | null | undefined} null stands for an outage */
 	#latest;
 	#readCount = 0;
 	#isReading = false;
 
 	/**
 	 * Returns the follower that an iterator can use until `stop` is canceled.
-	 * @template T
-	 * @param {Subject<T>} subject
+	 * @template S
+	 * @param {Subject<S, unknown>} subject
 	 * @param {LockSource} source
 	 * @param {string} path
 	 * @param {Cancellation} stop
-	 * @returns {Follower<T>}
+	 * @returns {Follower<S>}
 	 */
 	static join(subject, source, path, stop) {
-		const id = `${subject.call} ${path}`;
+		const id = `${subject.name} ${path}`;
 		const follower = source.followers.get(id) ?? new Follower(subject, source, path);
 		follower.#iteratorCount++;
 		if (follower.#iteratorCount === 1) {
@@ -67,28 +59,27 @@ class Follower {
 	}
 
 	/**
-	 * @param {Subject<T>} subject
+	 * @param {Subject<S, unknown>} subject
 	 * @param {LockSource} source
 	 * @param {string} path
 	 */
 	constructor(subject, source, path) {
-		this.#subject = subject;
-		this.#reader = subject.newReader();
-		this.#source = source.forWatch();
+		this.#reader = subject.newReader(source, path, this.#ended);
 		this.#path = path;
 	}
 
 	/**
 	 * Waits for a state that differs from an iterator's last one.
-	 * @param {Reading<T> | undefined} last
+	 * @template T
+	 * @param {Cursor<S, T>} cursor
 	 * @param {Cancellation} stop
-	 * @returns {Promise<Reading<T>>}
+	 * @returns {Promise<T | null>}
 	 */
-	async next(last, stop) {
+	async next(cursor, stop) {
 		stop.throwIfCanceled();
-		/** @type {Wait<T>} */
-		const wait = { last, firstRead: 0, resolve: () => {} };
-		if (!last || last !== this.#latest) {
+		/** @type {Wait<S>} */
+		const wait = { cursor, firstRead: 0, resolve: () => {} };
+		if (this.#latest === undefined || cursor.hasNews(this.#latest)) {
 			// What was read for the others may be older than a value that this caller has just set.
 			wait.firstRead = this.#readCount + 1;
 			this.#changes?.wake();
@@ -98,9 +89,11 @@ class Follower {
 		let cleanups = [];
 		try {
 			return await new Promise((resolve, reject) => {
-				cleanups = [stop.onCancel(reject), this.#ended.onCancel(reject)];
 				wait.resolve = resolve;
 				this.#waits.add(wait);
+				// A cursor must not take another state once its iterator has ended.
+				const leave = () => this.#waits.delete(wait);
+				cleanups = [stop.onCancel(leave), stop.onCancel(reject), this.#ended.onCancel(reject)];
 				this.#hasNewWait.set();
 			});
 		} finally {
@@ -112,7 +105,6 @@ class Follower {
 	async #run() {
 		for (;;) {
 			await this.#followUntilOutage();
-			this.#reader.noteOutage?.();
 			this.#publish(null);
 			await this.#ended.pause(outagePause);
 			// Further calls would pile up on a frozen daemon, so each attempt fails until it answers.
@@ -126,21 +118,18 @@ class Follower {
 
 	async #followUntilOutage() {
 		const stop = new Cancellation();
-		const changes = this.#source.subscribe(this.#path, this.#subject.call, stop);
+		const changes = this.#reader.subscribe(stop);
 		const stopListening = this.#ended.onCancel((reason) => stop.cancel(reason));
 		this.#changes = changes;
 		try {
 			for (;;) {
 				while (this.#waits.size === 0) await stop.race(this.#hasNewWait.take());
-				if (this.#reader.rest) await this.#reader.rest(stop);
 				await stop.race(changes.next());
 				this.#publish(await stop.race(this.#read(changes, stop)).finally(limitRequest(0, stop)));
 			}
 		} catch (error) {
 			const explained = explain(error, this.#path);
-			if (!isOutage(explained)) {
-				throw this.#reader.explain?.(explained, this.#source.path) ?? explained;
-			}
+			if (!isOutage(explained)) throw explained;
 			deadMounts.noteFailure(explained);
 		} finally {
 			stopListening();
@@ -157,26 +146,19 @@ class Follower {
 		this.#isReading = true;
 		try {
 			await changes.catchUp();
-			// An outage need not make a read fail. Members step down before their lease has expired, and
-			// this process may have been paused throughout.
-			if (changes.takeJeopardy?.()) this.#reader.noteRisk?.();
-			return await this.#reader.read(this.#source, this.#path, stop);
+			return await this.#reader.read(stop);
 		} finally {
 			this.#isReading = false;
 		}
 	}
 
-	/** @param {T | null} state */
+	/** @param {S | null} state */
 	#publish(state) {
-		const fingerprint = state === null ? null : this.#subject.fingerprint(state);
-		if (!this.#latest || fingerprint !== this.#latest.fingerprint) {
-			this.#latest = { state, fingerprint };
-		}
+		this.#latest = state;
 		for (const wait of this.#waits) {
-			const isNews = wait.last?.fingerprint !== this.#latest.fingerprint;
-			if (isNews && wait.firstRead <= this.#readCount) {
+			if (wait.firstRead <= this.#readCount && wait.cursor.hasNews(state)) {
 				this.#waits.delete(wait);
-				wait.resolve(this.#latest);
+				wait.resolve(wait.cursor.take(state));
 			}
 		}
 	}

@@ -1,6 +1,8 @@
 // Parses the daemon's texts, whose lines have the form `kind name=value name=value`.
 "use strict";
 
+const backslash = 0x5c;
+
 /** @param {string} text */
 function parseLines(text) {
 	const lines = [];
@@ -18,6 +20,18 @@ function parseLines(text) {
 	return lines;
 }
 
+/**
+ * Returns one field of a line, or "". It is much faster than parseLines.
+ * @param {string} line
+ * @param {string} label the field's name between its separators, as in " tag="
+ */
+function fieldOf(line, label) {
+	const start = line.indexOf(label);
+	if (start < 0) return "";
+	const end = line.indexOf(" ", start + label.length);
+	return line.slice(start + label.length, end < 0 ? line.length : end);
+}
+
 /** Decodes a field of a text that was read as Latin-1. */
 function unescapeField(field = "") {
 	return unescapeBytes(field).toString();
@@ -25,8 +39,23 @@ function unescapeField(field = "") {
 
 /** Is like unescapeField, for a field that need not be text. */
 function unescapeBytes(field = "") {
-	const bytes = field.replace(/\\([0-7]{3})/g, (_, code) => String.fromCharCode(parseInt(code, 8)));
-	return Buffer.from(bytes, "latin1");
+	const bytes = Buffer.from(field, "latin1");
+	if (!field.includes("\\")) return bytes;
+
+	// A regular expression would block the event loop for far longer on a large binary value.
+	/** @param {number} index */
+	const digitAt = (index) => field.charCodeAt(index) & 7;
+	let size = 0;
+	for (let index = 0; index < field.length; index++) {
+		let byte = field.charCodeAt(index);
+		if (byte === backslash) {
+			byte = digitAt(index + 1) * 64 + digitAt(index + 2) * 8 + digitAt(index + 3);
+			index += 3;
+		}
+		bytes[size] = byte;
+		size++;
+	}
+	return bytes.subarray(0, size);
 }
 
 /** @param {Buffer} bytes */
@@ -36,4 +65,4 @@ function escapeField(bytes) {
 	return bytes.toString("latin1").replace(/[ \n\\]/g, toOctal);
 }
 
-module.exports = { escapeField, parseLines, unescapeBytes, unescapeField };
+module.exports = { escapeField, fieldOf, parseLines, unescapeBytes, unescapeField };

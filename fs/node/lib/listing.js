@@ -1,166 +1,135 @@
-// Reads a directory's values or members, for watchAll and observeAll.
+// The map behind watchAll and observeAll. The daemon decides what is listed, and this only applies
+// its lines; see "Follow a directory" in the manual's protocol.md.
 "use strict";
 
-const { codeOf, LockError, systemError, UnsupportedError } = require("./errors.js");
 const { keyOfName } = require("./keys.js");
-const { parseLines, unescapeBytes, unescapeField } = require("./lines.js");
-const { permissionError } = require("./refusals.js");
-const { Roster } = require("./roster.js");
-const { now } = require("./waiting.js");
+const { parseLines, unescapeField } = require("./lines.js");
 
-/** @import { Leader } from "../index.js" */
-/** @import { LockSource, StateReader } from "./types.js" */
+/** @import { Cursor, ItemKind } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
-// After a read, a reader rests for a multiple of the time that it took. That merges a burst of
-// changes, and limits the cost of a large directory without delaying a small one.
-const restFactor = 3;
-const maxRest = 250; // ms
-
-const defaultSessionTTL = 10_000; // ms; stands in until the daemon has reported the real one
-
-/**
- * Remembers the last text, so that it need not parse an unchanged directory again.
- * @template T
- * @implements {StateReader<Map<string, T>>}
- */
-class ListingReader {
-	#itemOf;
-	#text = "";
+/** @template T */
+class Listing {
+	/** Whether there has been an outage since the last report that had a state. */
+	hadOutage = false;
+	/** @type {Set<ListCursor<T>>} */
+	cursors = new Set();
+	#kind;
 	/** @type {Map<string, T>} */
-	#present = new Map();
-	#restUntil = 0;
+	#byKey = new Map();
+	/** @type {Map<string, T>} the files of no key, each listed unless a key has that spelling */
+	#byName = new Map();
 
-	/** @param {(fields: Record<string, string>) => T | undefined} itemOf what to list for a file */
-	constructor(itemOf) {
-		this.#itemOf = itemOf;
+	/** @param {ItemKind<T>} kind */
+	constructor(kind) {
+		this.#kind = kind;
 	}
 
-	/**
-	 * @param {LockSource} source
-	 * @param {string} _path
-	 * @param {Cancellation} stop
-	 * @returns {Promise<Map<string, T> | null>}
-	 */
-	async read(source, _path, stop) {
-		const startedAt = now();
-		const text = await source.readListing(stop);
-		if (text !== this.#text) {
-			this.#present = this.#parse(text);
-			this.#text = text;
+	/** @param {string} report a whole one, as Latin-1 */
+	apply(report) {
+		for (const { kind, fields } of parseLines(report)) {
+			if (kind === "value") this.#setFile(unescapeField(fields.name), this.#kind.parse(fields));
+			else if (kind === "gone") this.#setFile(unescapeField(fields.name), undefined);
+			else if (kind === "clear") this.#clear();
+			else if (kind === "end") this.hadOutage = false;
+			else if (kind === "unknown") this.hadOutage = true;
 		}
-		// A stand-in needs no rest, and a test may have stopped the timers.
-		if (source.canStall) {
-			this.#restUntil = now() + Math.min(restFactor * (now() - startedAt), maxRest);
-		}
-		return this.#present;
 	}
 
-	/** @param {Cancellation} stop */
-	async rest(stop) {
-		const left = this.#restUntil - now();
-		if (left > 0) await stop.pause(left);
-	}
-
-	/**
-	 * @param {unknown} error
-	 * @param {string} directory
-	 */
-	explain(error, directory) {
-		const code = codeOf(error);
-		if (code === "EINVAL" || error instanceof UnsupportedError) {
-			const advice = "needs lockfs 0.12 or later; upgrade the daemon";
-			return new UnsupportedError(`${directory}: following a directory ${advice}`);
-		}
-		if (code === "ENOTDIR") {
-			const text = "not a directory; a file is in the place of the directory or of a parent:";
-			return systemError(code, directory, text);
-		}
-		if (code === "EACCES") return permissionError("this user cannot list the directory", directory);
-		if (code === "EFBIG") {
-			return new LockError(
-				`${directory}: the names and values in the directory exceed 16 MiB; ` +
-					"spread its keys over several directories",
-			);
-		}
-		return error;
-	}
-
-	/**
-	 * A file of no key is listed under its name, unless a key has that.
-	 * @param {string} text of DIR/.lock@nl,values
-	 */
-	#parse(text) {
+	/** Returns a Map that shares nothing with this one. */
+	copy() {
 		/** @type {Map<string, T>} */
-		const items = new Map();
-		for (const { kind, fields } of parseLines(text)) {
-			const item = kind === "value" ? this.#itemOf(fields) : undefined;
-			if (item === undefined) continue;
-			const name = unescapeField(fields.name);
-			const key = keyOfName(name);
-			if (key !== undefined) {
-				items.set(key, item);
-			} else if (!items.has(name)) {
-				items.set(name, item);
-			}
+		const result = new Map();
+		const { copy } = this.#kind;
+		for (const items of [this.#byName, this.#byKey]) {
+			items.forEach((item, key) => result.set(key, copy(item)));
 		}
-		return items;
+		return result;
 	}
-}
 
-/** @extends {ListingReader<Buffer>} */
-class ValuesReader extends ListingReader {
-	constructor() {
-		super((fields) => unescapeBytes(fields.data));
-	}
-}
-
-/** @extends {ListingReader<Leader>} */
-class MembersReader extends ListingReader {
-	#roster = new Roster();
-	#lease = { sessionTTL: defaultSessionTTL, isDraining: false };
-
-	constructor() {
-		super(memberOf);
+	#clear() {
+		for (const items of [this.#byName, this.#byKey]) {
+			for (const key of items.keys()) this.#set(items, key, undefined);
+		}
 	}
 
 	/**
-	 * @override
-	 * @param {LockSource} source
-	 * @param {string} path
-	 * @param {Cancellation} stop
+	 * @param {string} name
+	 * @param {T | undefined} item
 	 */
-	async read(source, path, stop) {
-		const present = await super.read(source, path, stop);
-		stop.throwIfCanceled(); // The roster must not take a read from before an outage for its end.
-		const { sessionTTL, isDraining } = source.lastLease ?? this.#lease;
-		// The members on this host step down when its daemon starts to shut down.
-		if (isDraining && !this.#lease.isDraining) this.noteRisk();
-		this.#lease = { sessionTTL, isDraining };
-		return present && this.#roster.update(present, { now: now(), sessionTTL });
+	#setFile(name, item) {
+		const key = keyOfName(name);
+		this.#set(key === undefined ? this.#byName : this.#byKey, key ?? name, item);
 	}
 
-	noteOutage() {
-		this.#roster.noteOutage();
+	/**
+	 * @param {Map<string, T>} items
+	 * @param {string} key
+	 * @param {T | undefined} item
+	 */
+	#set(items, key, item) {
+		const before = this.#get(key);
+		if (item === undefined) items.delete(key);
+		else items.set(key, item);
+		const after = this.#get(key);
+		for (const cursor of this.cursors) cursor.noteChange(key, { before, after });
 	}
 
-	noteRisk() {
-		this.#roster.noteRisk();
+	/** @param {string} key */
+	#get(key) {
+		return this.#byKey.get(key) ?? this.#byName.get(key);
 	}
 }
 
 /**
- * @param {Record<string, string>} fields
- * @returns {Leader | undefined}
+ * Knows in which keys a Listing differs from one iterator's last result. So a change that was undone
+ * is no news, and finding that out takes no look at the other keys.
+ * @template T
+ * @implements {Cursor<Listing<T>, Map<string, T>>}
  */
-function memberOf({ data, host, pid, token }) {
-	if (token === undefined) return undefined;
-	return {
-		value: unescapeBytes(data),
-		host: unescapeField(host),
-		pid: Number(pid),
-		token: BigInt(token),
-	};
+class ListCursor {
+	#kind;
+	/** @type {Listing<T> | undefined} */
+	#listing;
+	/** @type {Listing<T> | null | undefined} */
+	#last;
+	/** @type {Map<string, T | undefined>} what the last result has, for the keys that differ */
+	#formerItems = new Map();
+
+	/**
+	 * @param {ItemKind<T>} kind
+	 * @param {Cancellation} stop
+	 */
+	constructor(kind, stop) {
+		this.#kind = kind;
+		stop.onCancel(() => this.#listing?.cursors.delete(this));
+	}
+
+	/** @param {Listing<T> | null} listing */
+	hasNews(listing) {
+		return listing !== this.#last || (listing !== null && this.#formerItems.size > 0);
+	}
+
+	/** @param {Listing<T> | null} listing */
+	take(listing) {
+		this.#last = listing;
+		if (listing === null) return null;
+		this.#listing = listing;
+		listing.cursors.add(this);
+		this.#formerItems.clear();
+		return listing.copy();
+	}
+
+	/**
+	 * @param {string} key
+	 * @param {{before: T | undefined, after: T | undefined}} change
+	 */
+	noteChange(key, { before, after }) {
+		const former = this.#formerItems.has(key) ? this.#formerItems.get(key) : before;
+		const isSame = former && after ? this.#kind.isSame(former, after) : former === after;
+		if (isSame) this.#formerItems.delete(key);
+		else this.#formerItems.set(key, former);
+	}
 }
 
-module.exports = { MembersReader, ValuesReader };
+module.exports = { ListCursor, Listing };

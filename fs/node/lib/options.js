@@ -23,14 +23,11 @@ const directoryOptionNames = [...lockOptionNames, "inherit"];
 function parseOptions(options, names = lockOptionNames) {
 	checkOptionNames(options, names);
 	const { signal, timeout = Infinity, ttl = Infinity } = options;
-	const { detectDeadlocks = false, invalidateOnError = false } = options;
+	const { detectDeadlocks = false, invalidateOnError = true } = options;
 	checkDuration("timeout", timeout, 0);
 	checkDuration("ttl", ttl, 1);
 	const mode = modeOf(options);
 
-	let feature = "";
-	if (detectDeadlocks) feature = "detectDeadlocks";
-	if (invalidateOnError) feature = "invalidateOnError";
 	return {
 		mode,
 		timeout,
@@ -38,11 +35,9 @@ function parseOptions(options, names = lockOptionNames) {
 		signal,
 		detectDeadlocks,
 		invalidateOnError,
-		feature,
+		marksOnDispose: Boolean(options.invalidateOnError),
 		isLeader: false,
 		isForSlot: false,
-		isReadOnly: false,
-		isShortOfMemory: false,
 	};
 }
 

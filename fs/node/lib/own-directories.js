@@ -1,4 +1,4 @@
-// Refuses a key that would wait forever for its own task's lock on a directory.
+// Refuses a sublock that would wait forever for its own directory's lock.
 //
 // A daemon outside of the host's PID namespace sees every process as 0. It cannot go by the task's
 // number alone, because other processes can use the same one. So only we know that the key is nested.
@@ -25,8 +25,8 @@ const answers = new WeakMap();
  * @param {TaskRequest} options
  */
 function findOwnDirectory(path, { task, mode }) {
-	return task.directoryLocks.find((lock) => {
-		const isBelow = path !== lock.path && path.startsWith(`${dirname(lock.path)}/`);
+	return task.directory?.grants.find((lock) => {
+		const isBelow = path.startsWith(`${dirname(lock.path)}/`);
 		return isBelow && lock.isHeld && !areCompatible(lock.mode, intents[mode]);
 	});
 }

@@ -9,31 +9,26 @@ const { compileFunction } = require("node:vm");
 const {
 	codeOf,
 	directoryErrors,
+	DisconnectedError,
 	explain,
-	isOutage,
 	NotMountedError,
 	semaphoreErrors,
+	UnsupportedError,
 } = require("./errors.js");
 const { Feed } = require("./feed.js");
 const { Mount } = require("./mount.js");
 const { askIfDrainingSync, noLocksError, permissionError } = require("./refusals.js");
 const { prepareSource } = require("./thread-source.js");
-const { Lane, pools } = require("./threads.js");
+const { Lane, pools, ThreadError } = require("./threads.js");
 
 /** @import { Prepared } from "./types.js" */
 
 const sharingTime = 1000; // ms
 
 const directoryDenied = "this user cannot create or write the directory";
-const notEphemeral =
-	"had other programs' files, so it is not ephemeral, and key files will pile up; " +
-	"give the keys a directory of their own";
 
 /** Until a directory is prepared, its mount is unknown. */
 const preparations = new Lane(pools.requests, { maxThreads: 8, jobsPerThread: 1 });
-
-/** @type {Set<string>} */
-const warnedDirectories = new Set();
 
 /** @type {Map<string, Preparation>} */
 const recentPreparations = new Map();
@@ -50,8 +45,8 @@ class Preparation {
 	#setting;
 	/** @type {Promise<Mount> | undefined} */
 	#preparing;
-	/** The directory was prepared once, or a watch has tried that. */
-	#wasUsed = false;
+	/** @type {Promise<Mount> | undefined} */
+	#finding;
 
 	/**
 	 * Lets the lazy objects that a server makes for each request share their work.
@@ -69,7 +64,7 @@ class Preparation {
 
 	/**
 	 * @param {string} path
-	 * @param {string} setting the alias option ephemeral=0, ephemeral=1 or slots=N
+	 * @param {string} setting the alias option ephemeral=keys or slots=N
 	 */
 	constructor(path, setting) {
 		this.path = path;
@@ -82,34 +77,31 @@ class Preparation {
 		this.lastMount = undefined;
 	}
 
-	/** Checks the mount for a watch, and creates nothing. */
-	async findMount() {
+	/** Checks the mount for a call that only looks, and creates nothing. */
+	findMount() {
+		this.#finding ??= this.#findInThread();
+		return this.#finding;
+	}
+
+	async #findInThread() {
 		try {
 			const lane = this.lastMount?.cluster ?? preparations;
-			const { device, isCurrent } = await lane.run(["findMount", this.path]);
-			this.lastMount = Mount.of(device);
-			this.lastMount.isCurrent = isCurrent;
+			this.lastMount = Mount.of(await lane.run(["findMount", this.path]));
 			return this.lastMount;
 		} catch (error) {
 			this.forget();
 			throw this.#explain(error);
+		} finally {
+			this.#finding = undefined;
 		}
 	}
 
-	/**
-	 * Does what a lazy constructor has put off. It does so only once, so that a watch does not bring
-	 * back a directory that was deleted.
-	 */
-	async runForWatch() {
-		const mount = this.lastMount ?? (await this.findMount());
-		try {
-			if (!this.#wasUsed) await this.run();
-		} catch (error) {
-			// Other errors do not matter, because a watch needs no write permission.
-			if (isOutage(explain(error, this.path))) throw error;
-		}
-		this.#wasUsed = true;
-		return mount;
+	/** Is like openFeed for a follower, which creates nothing. */
+	async findFeed() {
+		return Feed.of(this.path, await this.findMount()).catch((error) => {
+			// A follower treats this as an outage, and tries again.
+			throw error instanceof ThreadError ? new DisconnectedError(error.message) : error;
+		});
 	}
 
 	async openFeed() {
@@ -167,16 +159,9 @@ class Preparation {
 	}
 
 	/** @param {Prepared} result */
-	#notePrepared({ device, isCurrent, canLend, pilesUp, slotCount }) {
-		this.#wasUsed = true;
+	#notePrepared({ device, slotCount }) {
 		this.slotCount = slotCount;
-		if (pilesUp && !warnedDirectories.has(this.path)) {
-			warnedDirectories.add(this.path);
-			process.emitWarning(`lockfs: ${this.path} ${notEphemeral}`);
-		}
 		this.mount = Mount.of(device);
-		this.mount.isCurrent = isCurrent;
-		this.mount.canLend = canLend;
 		this.lastMount = this.mount;
 		return this.mount;
 	}
@@ -186,27 +171,11 @@ class Preparation {
 	 * @param {unknown} error
 	 */
 	#explain(error) {
-		const code = codeOf(error);
-		if (code === "EACCES") return permissionError(directoryDenied, this.path);
+		const { name, message } = /** @type {Error} */ (error);
+		if (name === "UnsupportedError") return new UnsupportedError(`${this.path}: ${message}`);
+		if (codeOf(error) === "EACCES") return permissionError(directoryDenied, this.path);
 		const explanations = this.#setting.startsWith("slots=") ? semaphoreErrors : directoryErrors;
-		const explained = /** @type {Error} */ (explain(error, this.path, explanations));
-		const example = code === "ENOTEMPTY" && findFileToKeep(this.path);
-		if (example) explained.message += ` (found ${example})`;
-		return explained;
-	}
-}
-
-/** @param {string} directory */
-function findFileToKeep(directory) {
-	try {
-		const names = fs.readdirSync(directory);
-		const withContents = names.find((name) => {
-			const stats = fs.lstatSync(`${directory}/${name}`);
-			return stats.isDirectory() || stats.size > 0;
-		});
-		return withContents ?? names[0];
-	} catch {
-		return undefined; // The error is also useful without an example.
+		return explain(error, this.path, explanations);
 	}
 }
 

@@ -46,6 +46,7 @@ class Semaphore {
 	 */
 	constructor(source, count) {
 		this.path = source.path;
+		this.canStall = source.canStall;
 		this.#source = source;
 		this.#count = count;
 	}
@@ -313,7 +314,7 @@ class Semaphore {
 		try {
 			const size = await outlastOutage(() => this.#source.slotCount(), options, stop);
 			if (size === survey.size) {
-				await grant.convert({ mode: "ex", ttl: options.ttl });
+				await grant.convert({ mode: "ex", ttl: options.ttl, confirmsSlot: true });
 				this.#recentSlots.add(grant.slot);
 				return true;
 			}

@@ -33,15 +33,15 @@ async function surveySlots(source, count) {
 	let usable = size;
 	for (const slot of [...held].reverse()) {
 		if (slot <= usable || usable === 0) break;
-		if (slot <= size || (await hasRunningHolder(source, slot, highest === undefined))) usable--;
+		if (slot <= size || (await hasRunningHolder(source, slot))) usable--;
 	}
 	// The lower number breaks neither limit, and lets a deployment change them one at a time.
 	return { size, usable: Math.min(usable, count), isShrinking: usable < size, held: new Set(held) };
 }
 
 /**
- * Returns the highest number that a slot has ever had. Daemons before 0.12 do not know it. A file with
- * a higher number is an ordinary lock, such as an order's.
+ * Returns the highest number that a slot has ever had, if the daemon knows it. A file with a higher
+ * number is an ordinary lock, such as an order's.
  * @param {LockSource} source
  * @param {Cancellation} stop
  */
@@ -53,14 +53,10 @@ async function readHighestSlot(source, stop) {
  * An operator may have put a hold on a slot before removing it. That is no call.
  * @param {LockSource} source
  * @param {number} slot
- * @param {boolean} mayDaemonBeOld
  */
-async function hasRunningHolder(source, slot, mayDaemonBeOld) {
+async function hasRunningHolder(source, slot) {
 	const { held } = await source.status(`${source.path}/${slot}`, new Cancellation());
-	// A daemon of 0.10 does not mark holds. A command could be named "hold" too, so the job is ignored
-	// if the daemon is certain to be newer.
-	const holders = held.filter((lock) => !(mayDaemonBeOld && lock.job === "hold"));
-	return holders.some((lock) => lock.mode === "ex" && !lock.isHold);
+	return held.some((lock) => lock.mode === "ex" && !lock.isHold);
 }
 
 /**

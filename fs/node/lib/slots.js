@@ -42,8 +42,8 @@ class Slots {
 	/** @param {api.SlotOptions} options */
 	async acquire(options = {}) {
 		const request = parseOptions(options, slotOptionNames);
-		request.feature = "Slots";
 		request.isForSlot = true;
+		request.invalidateOnError = options.invalidateOnError ?? false;
 		const [lock] = await takeLocks(this.#semaphore, [this.#semaphore.path], request);
 		return /** @type {typeof lock & {slot: number}} */ (lock);
 	}

@@ -39,7 +39,6 @@ function parseLock(fields) {
 		command: unescapeField(fields.comm),
 		token: BigInt(fields.token ?? 0),
 		since: new Date(fields.since ?? 0),
-		job: unescapeField(fields.job),
 		isHold: fields.hold === "1",
 		hasWritten: fields.wrote === "1",
 	};
@@ -71,7 +70,7 @@ async function readLeader(source, path, stop) {
 		const { host, pid, token } = holder;
 		if (!holder.hasWritten || !status.isValid) return { value: Buffer.alloc(0), host, pid, token };
 
-		const value = await source.readValue(path, stop);
+		const value = await source.readLocalValue(path, stop);
 		status = await source.status(path, stop);
 		// If the same lock is still the writer, nobody else can have written in between.
 		const writer = exclusiveHolder(status);

@@ -31,14 +31,14 @@ class Sublocks {
 	 * @param {api.LockOptions} options
 	 */
 	acquire = async (key, options = {}) =>
-		takeKey(this.#source, key, options, [this.#parent[taskOfSublock]()]);
+		takeKey(this.#source, key, options, this.#parent[taskOfSublock]());
 
 	/**
 	 * @param {Iterable<api.Key>} keys
 	 * @param {api.LockOptions} options
 	 */
 	acquireAll = async (keys, options = {}) =>
-		takeKeys(this.#source, keys, options, [this.#parent[taskOfSublock]()]);
+		takeKeys(this.#source, keys, options, this.#parent[taskOfSublock]());
 
 	/**
 	 * @param {api.Key} key

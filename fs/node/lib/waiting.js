@@ -42,8 +42,8 @@ class Cancellation {
 	isCanceled = false;
 	/** @type {unknown} */
 	#reason;
-	/** @type {Set<(reason: unknown) => void>} */
-	#listeners = new Set();
+	/** @type {Set<(reason: unknown) => void> | undefined} */
+	#listeners;
 	/** @type {AbortSignal | undefined} */
 	#signal;
 
@@ -62,7 +62,7 @@ class Cancellation {
 		if (this.isCanceled) return;
 		this.isCanceled = true;
 		this.#reason = reason;
-		for (const listener of this.#listeners) listener(reason);
+		for (const listener of this.#listeners ?? []) listener(reason);
 	}
 
 	/**
@@ -70,9 +70,10 @@ class Cancellation {
 	 * @param {(reason: unknown) => void} listener
 	 */
 	onCancel(listener) {
+		this.#listeners ??= new Set();
 		if (this.isCanceled) listener(this.#reason);
 		else this.#listeners.add(listener);
-		return () => this.#listeners.delete(listener);
+		return () => this.#listeners?.delete(listener);
 	}
 
 	throwIfCanceled() {

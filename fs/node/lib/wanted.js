@@ -17,7 +17,6 @@ class Wanted {
 	 *   else would never hear of a loss
 	 */
 	constructor(grant, interruption) {
-		grant.requireCurrent("lock.wanted");
 		this.#grant = grant;
 		this.#interruption = interruption;
 		interruption.onCancel((reason) => this.#controller.abort(reason));

@@ -2,79 +2,115 @@
 "use strict";
 
 const { Follower } = require("./follower.js");
-const { MembersReader, ValuesReader } = require("./listing.js");
+const { unescapeBytes, unescapeField } = require("./lines.js");
+const { ListCursor, Listing } = require("./listing.js");
 const { readLeader } = require("./status.js");
 const { Cancellation, keepAlive, onAbort } = require("./waiting.js");
 
 /** @import { Leader } from "../index.js" */
-/** @import { FollowCall, LockSource, StateReader } from "./types.js" */
-
-/**
- * @template T
- * @typedef {object} Subject
- * @property {FollowCall} call
- * @property {() => StateReader<T>} newReader
- * @property {(state: T) => string} fingerprint is the same for equal states
- * @property {(state: T) => T} copy lets each iterator's caller change its own result
- */
+/** @import { Cursor, ItemKind, KeyCall, ListSubject, LockSource, Subject } from "./types.js" */
 
 const endOfWatch = new Error("the watch has ended");
 
-/** @type {Subject<Buffer>} */
-const values = {
-	call: "watch",
-	newReader: () => ({ read: (source, path, stop) => source.readValue(path, stop) }),
-	fingerprint: (value) => value.toString("latin1"),
-	copy: (value) => Buffer.from(value),
+/** @type {ItemKind<Buffer>} */
+const valueKind = {
+	parse: ({ data }) => unescapeBytes(data),
+	isSame: (one, other) => one.equals(other),
+	copy: copyBytes,
 };
 
-/** @type {Subject<Leader>} */
-const leaders = {
-	call: "observe",
-	newReader: () => ({ read: readLeader }),
-	fingerprint: ({ token, value }) => `${token} ${value.toString("latin1")}`,
-	copy: (leader) => ({ ...leader, value: Buffer.from(leader.value) }),
+/** @type {ItemKind<Leader>} */
+const leaderKind = {
+	parse: ({ data, host, pid, token }) => ({
+		value: unescapeBytes(data),
+		host: unescapeField(host),
+		pid: Number(pid ?? 0),
+		token: BigInt(token ?? 0),
+	}),
+	isSame: (one, other) => one.token === other.token && one.value.equals(other.value),
+	copy: ({ value, host, pid, token }) => ({ value: copyBytes(value), host, pid, token }),
 };
 
-const allValues = pluralOf(values, "watchAll", () => new ValuesReader());
-const members = pluralOf(leaders, "observeAll", () => new MembersReader());
+const values = keySubject("watch", valueKind, (source, path, stop) => {
+	return source.readLocalValue(path, stop);
+});
+const leaders = keySubject("observe", leaderKind, readLeader);
+const allValues = listSubject("values", valueKind);
+const members = listSubject("members", leaderKind);
 
 /**
- * Returns the subject for all keys of a directory.
- * @template T
- * @param {Subject<T>} single
- * @param {FollowCall} call
- * @param {() => StateReader<Map<string, T>>} newReader
- * @returns {Subject<Map<string, T>>}
+ * Is faster than Buffer.from, which counts in a large directory.
+ * @param {Buffer} bytes
  */
-function pluralOf(single, call, newReader) {
-	/** @type {WeakMap<Map<string, T>, string>} An unchanged directory gives the same Map. */
-	const fingerprints = new WeakMap();
+function copyBytes(bytes) {
+	const copy = Buffer.allocUnsafe(bytes.length);
+	copy.set(bytes);
+	return copy;
+}
 
-	/** @param {Map<string, T>} items */
-	function fingerprint(items) {
-		let text = fingerprints.get(items);
-		if (text === undefined) {
-			const lines = Array.from(items, ([key, item]) => {
-				return JSON.stringify([key, single.fingerprint(item)]);
-			});
-			text = lines.sort().join();
-			fingerprints.set(items, text);
-		}
-		return text;
-	}
+/**
+ * @template T
+ * @param {KeyCall} call
+ * @param {ItemKind<T>} kind
+ * @param {(source: LockSource, path: string, stop: Cancellation) => Promise<T | null>} read
+ * @returns {Subject<T, T>}
+ */
+function keySubject(call, kind, read) {
+	return {
+		name: call,
+		newReader: (source, path) => ({
+			subscribe: (stop) => source.subscribe(path, call, stop),
+			read: (stop) => read(source, path, stop),
+		}),
+		newCursor: () => newKeyCursor(kind),
+	};
+}
 
-	/** @param {Map<string, T>} items */
-	function copy(items) {
-		return new Map(Array.from(items, ([key, item]) => [key, single.copy(item)]));
-	}
-	return { call, newReader, fingerprint, copy };
+/**
+ * @template T
+ * @param {ItemKind<T>} kind
+ * @returns {Cursor<T, T>}
+ */
+function newKeyCursor(kind) {
+	/** @type {T | null | undefined} */
+	let last;
+	return {
+		hasNews: (state) => (state && last ? !kind.isSame(state, last) : state !== last),
+		take(state) {
+			last = state;
+			return state && kind.copy(state);
+		},
+	};
+}
+
+/**
+ * @template T
+ * @param {ListSubject} name
+ * @param {ItemKind<T>} kind
+ * @returns {Subject<Listing<T>, Map<string, T>>}
+ */
+function listSubject(name, kind) {
+	return {
+		name,
+		newReader(source, _path, ended) {
+			const listing = new Listing(kind);
+			const stream = source.followList(name, listing, ended);
+			return {
+				subscribe(stop) {
+					stream.resume(stop);
+					return stream;
+				},
+				read: async () => (listing.hadOutage ? null : listing),
+			};
+		},
+		newCursor: (stop) => new ListCursor(kind, stop),
+	};
 }
 
 /**
  * Yields each new state, and null for an outage, until the signal aborts.
- * @template T
- * @param {Subject<T>} subject
+ * @template S, T
+ * @param {Subject<S, T>} subject
  * @param {LockSource} source
  * @param {string} path
  * @param {AbortSignal | undefined} signal
@@ -89,11 +125,10 @@ function follow(subject, source, path, signal) {
 		const stopListening = onAbort(signal, end);
 		try {
 			const follower = Follower.join(subject, source, path, stop);
-			let last;
+			const cursor = subject.newCursor(stop);
 			for (;;) {
 				// Only the wait keeps the process alive, so that an iterator that nobody reads does not.
-				last = await follower.next(last, stop).finally(keepAlive());
-				yield last.state === null ? null : subject.copy(last.state);
+				yield await follower.next(cursor, stop).finally(keepAlive());
 			}
 		} catch (error) {
 			if (error !== endOfWatch) throw error;

@@ -16,6 +16,7 @@ from ._errors import (
     LostError,
     NotMountedError,
     StoppedError,
+    UnhealthyError,
     UnsupportedError,
 )
 from ._event import Event
@@ -23,6 +24,7 @@ from ._held import Lock, LockSet
 from ._keys import key_name
 from ._leader import Leader
 from ._locks import FakeLocks, Locks
+from ._registration import Registration
 from ._requests import LockRequest, LockSetRequest
 from ._slots import FakeSlots, SlotLock, SlotRequest, Slots
 from ._status import Holder, Status
@@ -48,12 +50,14 @@ __all__ = [
     "Locks",
     "LostError",
     "NotMountedError",
+    "Registration",
     "SlotLock",
     "SlotRequest",
     "Slots",
     "Status",
     "StoppedError",
     "Sublocks",
+    "UnhealthyError",
     "UnsupportedError",
     "key_name",
 ]

@@ -7,6 +7,7 @@ from ._claim import Claim
 from ._errors import LockError
 from ._event import Event
 from ._modes import WRITE_MODES
+from ._scheduler import Reply
 
 
 class Commit:
@@ -15,9 +16,10 @@ class Commit:
     def __init__(self, claim: Claim, path: str, value: bytes) -> None:
         self.path = path
         self._claim = claim
-        self._value = _to_bytes(value)
+        self._value = to_bytes(value)
         self._done = Event()
         self._error: Exception | None = None
+        self._sent: tuple[File, Reply[None]] | None = None
         if claim.is_ended() or claim.grants[path].mode not in WRITE_MODES:
             raise self._not_writable()
 
@@ -35,11 +37,17 @@ class Commit:
 
     def advance(self, file: File | None) -> bool:
         grants = self._claim.grants
-        if file is None or grants[self.path].mode not in WRITE_MODES:
+        if self._sent:  # A release waits for it.
+            file, _ = self._sent
+        if file is None or (not self._sent and grants[self.path].mode not in WRITE_MODES):
             self._error = self._not_writable()
         else:
             try:
-                file.commit(self._value)
+                self._sent = self._sent or (file, file.commit(self._value))
+                _, reply = self._sent
+                if not reply.is_done:
+                    return False
+                reply.result()
                 grants[self.path] = grants[self.path]._replace(value=self._value, is_valid=True)
             except Exception as error:
                 self._error = self._claim.explain_failure(file, error)
@@ -52,7 +60,7 @@ class Commit:
         return LockError(f"{self.path}: the lock is shared or was released")
 
 
-def _to_bytes(value: bytes) -> bytes:
+def to_bytes(value: bytes) -> bytes:
     try:
         return bytes(memoryview(value))
     except TypeError:

@@ -38,6 +38,8 @@ class Conversion:
         self._outcome: Grant | Exception | None = None
         self._is_sent = False
         self._is_abandoned = False
+        self._is_canceled = False
+        self._is_correcting = False  # _settle has started a conversion of its own.
 
     def run(self) -> None:
         self._check_not_released()
@@ -136,7 +138,7 @@ class Conversion:
 
     def advance(self, file: File | None) -> bool:
         is_finished = self._advance(file)
-        if is_finished and self._claim.options.ttl is not None:
+        if is_finished:
             self._claim.on_answer()  # A renewal may be waiting for this.
         return is_finished
 
@@ -146,9 +148,7 @@ class Conversion:
         else:
             try:
                 if self._is_abandoned:
-                    self._settle(file)
-                    self._settled.set()
-                    return True
+                    return self._settled.is_set() or self._settle(file)
                 self._outcome = self._convert(file)
             except Exception as error:
                 self._outcome = self._claim.explain_failure(file, error)
@@ -159,6 +159,8 @@ class Conversion:
 
     def _convert(self, file: File) -> Grant | None:
         if not self._is_sent:
+            if file.is_converting():
+                return None
             file.start_conversion(self._mode, self._timeout)
             self._is_sent = True
         grant = file.read_conversion()
@@ -166,16 +168,30 @@ class Conversion:
             self._wanted.note_conversion(file)
         return grant
 
-    def _settle(self, file: File) -> None:
-        """Give the lock the mode that the application was left with. This may run twice."""
+    def _settle(self, file: File) -> bool:
+        """Give the lock the mode that the application was left with, and report if that is done."""
         expected = self._mode if self._is_downgrade else self._old_mode
-        actual = file.cancel_conversion()
-        if not covers(actual, expected):  # CW and PR exclude each other.
-            self._claim.on_loss(self.path, f"{LOST}, because its conversion was canceled too late")
-        elif actual != expected or self._is_downgrade:
-            file.start_conversion(expected, None)
+        is_waiting = self._is_sent and self._outcome is None
+        if is_waiting and not self._is_downgrade and not self._is_canceled:
+            self._is_canceled = True
+            file.cancel_conversion()
+        if file.is_converting():
+            return False
+
+        if not self._is_correcting:
+            if not covers(file.mode, expected):  # CW and PR exclude each other.
+                reason = f"{LOST}, because its conversion was canceled too late"
+                self._claim.on_loss(self.path, reason)
+            elif file.mode != expected or self._is_downgrade:
+                self._is_correcting = True
+                file.start_conversion(expected, None)
+        if self._is_correcting:
             grant = file.read_conversion()
+            if grant is None:
+                return False
             # The application may have abandoned a further downgrade in the meantime.
-            if grant and self._claim.grants[self.path].mode == expected:
+            if self._claim.grants[self.path].mode == expected:
                 self._show(grant)
                 self._wanted.note_conversion(file)
+        self._settled.set()
+        return True

@@ -19,7 +19,7 @@ _MAX_FAILURE_GAP = 2
 _WARNING = (
     "lockfs: %s, and no new mount has appeared; if the daemon is running again, a container's "
     "volume still has the old mount: restart the container, and use the mount point's parent as "
-    "its volume; see lockfs help install"
+    "its volume; see lockfs help containers"
 )
 
 

@@ -103,7 +103,7 @@ class _DirectoryStream:
     def close(self) -> None:
         with self._mutex:
             if self._fd is not None:
-                watcher.get().forget(self, self._fd)
+                watcher.get().forget(self._fd)
                 open_files.close(self, self._fd)
                 self._fd = None
 

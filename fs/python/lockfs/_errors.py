@@ -39,13 +39,20 @@ class DeadlockError(LockError):
     """The request was refused to break a deadlock. Release your locks, and start again."""
 
 
+class UnhealthyError(LockError):
+    """A member is not listed, because its check is false, raises an exception or hangs."""
+
+
 class UnsupportedError(LockError):
-    """The call needs a newer version of the daemon."""
+    """This host's daemon or its cluster's format level is too old for this package."""
 
 
 # Tracebacks and serialized errors, such as Celery's results, must have the public names.
 for _error_class in (LockError, *LockError.__subclasses__()):
     _error_class.__module__ = __package__
+
+OUTAGES = (DisconnectedError, NotMountedError)
+MISSING = (errno.ENOENT, errno.ESTALE)
 
 _Meanings = dict[int, tuple[type[LockError], str]]
 
@@ -65,13 +72,6 @@ REQUEST_ERRORS: _Meanings = {
 DIRECTORY_ERRORS: _Meanings = {
     errno.ENOENT: _NO_MOUNT,
     errno.EOPNOTSUPP: _NO_MOUNT,
-    errno.EINVAL: (LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"),
-    errno.EPERM: (LockError, "only the directory's owner can make it ephemeral; chown it"),
-    errno.ENOTEMPTY: (
-        LockError,
-        "it has files to keep; pass keep_values=True, or give the keys a new directory",
-    ),
-    errno.EEXIST: (LockError, "it is ephemeral and cannot keep values; use a new directory"),
 }
 
 
@@ -87,7 +87,3 @@ def translate(error: Exception, path: str, meanings: _Meanings = REQUEST_ERRORS)
     if isinstance(error, OSError) and error.errno in meanings:
         return from_errno(error.errno, path, meanings)
     return error
-
-
-def unsupported(path: str, feature: str) -> UnsupportedError:
-    return UnsupportedError(f"{path}: {feature} needs lockfs 0.10 or later; upgrade the daemon")

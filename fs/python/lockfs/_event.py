@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
 import threading
-from collections.abc import Callable
+from collections import deque
 from contextlib import suppress
 from functools import partial
 
-from ._threads import Doorbell, Job, close_descriptor, new_mutex
+from ._greenlets import new_doorbell
+from ._threads import Job, is_own_thread, new_thread_local
+
+Wakeups = dict[asyncio.AbstractEventLoop, deque[Job]]
+
+# Waking an event loop takes a system call. So while a thread's attribute `wakeups` is not None,
+# call_in_loop gathers its jobs there, for wake_loops.
+this_thread = new_thread_local()
 
 
 class Event(threading.Event):
@@ -50,10 +56,10 @@ class Event(threading.Event):
             return True
         if timeout is not None and timeout < 0:
             timeout = 0
+        if is_own_thread():  # It may be the very thread that would set the event.
+            raise RuntimeError("cannot wait in a finalizer that runs on a thread of lockfs")
 
-        wait_readable = _green_wait_function()
-        doorbell: Doorbell | _GreenDoorbell
-        doorbell = _GreenDoorbell(wait_readable) if wait_readable else Doorbell()
+        doorbell = new_doorbell()
         ring = doorbell.ring
         self.subscribe(ring)
         try:
@@ -69,12 +75,12 @@ class Event(threading.Event):
 
         # Before Python 3.12, asyncio.wait_for can swallow a cancellation.
         loop = asyncio.get_running_loop()
-        woken = asyncio.Event()
-        timer = None if timeout is None else loop.call_later(timeout, woken.set)
-        wake = partial(call_in_loop, loop, woken.set)
+        woken = loop.create_future()
+        timer = None if timeout is None else loop.call_later(timeout, _resolve, woken)
+        wake = partial(call_in_loop, loop, partial(_resolve, woken))
         self.subscribe(wake)
         try:
-            await woken.wait()
+            await woken
         finally:
             self._subscribers.remove(wake)
             if timer:
@@ -82,48 +88,59 @@ class Event(threading.Event):
         return self._flag
 
 
+class HolderEvent(Event):
+    """An event that counts as set in any process but the holder's.
+
+    It notices a fork by the process ID, because uWSGI skips Python's fork hooks.
+    """
+
+    def __init__(self, holder_pid: int = 0) -> None:
+        super().__init__()
+        self.holder_pid = holder_pid
+
+    def is_set(self) -> bool:
+        return self._flag or self.holder_pid != os.getpid()
+
+    def was_set(self) -> bool:
+        """Like is_set, without the system call that notices a fork."""
+        return self._flag
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self.is_set() or super().wait(timeout) or self.is_set()
+
+    async def wait_async(self, timeout: float | None = None) -> bool:
+        return self.is_set() or await super().wait_async(timeout) or self.is_set()
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
 def call_in_loop(loop: asyncio.AbstractEventLoop, job: Job) -> None:
+    wakeups = getattr(this_thread, "wakeups", None)
+    if wakeups is None:
+        _call_soon(loop, job)
+    elif loop in wakeups:
+        wakeups[loop].append(job)
+    else:
+        wakeups[loop] = deque([job])
+
+
+def wake_loops(wakeups: Wakeups) -> None:
+    for loop, jobs in wakeups.items():
+        _call_soon(loop, partial(_run_in_loop, loop, jobs))
+
+
+def _call_soon(loop: asyncio.AbstractEventLoop, job: Job) -> None:
     with suppress(RuntimeError):  # The loop is closed.
         loop.call_soon_threadsafe(job)
 
 
-def _green_wait_function() -> Callable[..., object] | None:
-    """Return gevent's or eventlet's way to wait for a descriptor, if the caller runs under one."""
-    gevent_monkey = sys.modules.get("gevent.monkey")
-    if gevent_monkey and gevent_monkey.is_module_patched("socket"):
-        return partial(sys.modules["gevent.socket"].wait_read)
-    eventlet_patcher = sys.modules.get("eventlet.patcher")
-    if eventlet_patcher and eventlet_patcher.is_monkey_patched("socket"):
-        return partial(sys.modules["eventlet.hubs"].trampoline, read=True)
-    return None
-
-
-class _WaitExpired(Exception):
-    """Tells the end of our own wait from a TimeoutError that the application raises."""
-
-
-class _GreenDoorbell:
-    """A Doorbell for one wait, during which other greenlets run.
-
-    It uses a pipe, because eventlet has no other way to be woken from a real thread.
-    """
-
-    def __init__(self, wait_readable: Callable[..., object]) -> None:
-        self._wait_readable = wait_readable
-        self._mutex = new_mutex()  # keeps the pipe open during a write
-        self._reader, writer = os.pipe()
-        self._writer = open(writer, "wb", buffering=0)  # eventlet replaces os.write
-
-    def ring(self) -> None:
-        with self._mutex:
-            if not self._writer.closed:
-                self._writer.write(b"!")
-
-    def wait(self, timeout: float | None) -> None:
-        try:
-            with suppress(_WaitExpired):
-                self._wait_readable(self._reader, timeout=timeout, timeout_exc=_WaitExpired())
-        finally:
-            with self._mutex:
-                self._writer.close()
-            close_descriptor(self._reader)
+def _run_in_loop(loop: asyncio.AbstractEventLoop, jobs: deque[Job]) -> None:
+    try:
+        while jobs:
+            jobs.popleft()()
+    finally:
+        if jobs:  # A signal handler has raised an exception.
+            loop.call_soon(_run_in_loop, loop, jobs)

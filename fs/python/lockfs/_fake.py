@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Iterator
 
 from ._backend import DIRECTORY_LOCK, Listener
 from ._fake_file import FakeFile
+from ._fake_member import FakeMember
+from ._lines import escape_data
 from ._modes import WRITE_MODES, conflicts, intent_of
 from ._options import Options
+from ._scheduler import schedulers
 from ._status import Holder, Report, Status
 from ._threads import Job, new_mutex
 
@@ -17,8 +19,12 @@ from ._threads import Job, new_mutex
 class FakeDirectory:
     """See _backend.Directory."""
 
+    has_several_slots = False
+    own_lock_wait = 0.9
+
     def __init__(self, keep_values: bool) -> None:
         self.prefix = ""
+        self.location = f"{id(self)}/"
         self.identity = object()
         self._keep_values = keep_values
 
@@ -30,9 +36,14 @@ class FakeDirectory:
         self.tokens = itertools.count(1)
         self.arrivals = itertools.count(1)
 
+    def find_waker(self) -> Job:
+        return schedulers.get().wake
+
     def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> FakeFile:
         with self.mutex:
             file = FakeFile(self, path, options, listener)
+            if self._is_forgettable(path):  # A new key has no history.
+                self.invalid_paths.add(path)
             self.queues.setdefault(path, []).append(file)
             file.request(options.mode, wait)
             return file
@@ -44,6 +55,9 @@ class FakeDirectory:
         with self.mutex:
             return self.values.get(path, b"")
 
+    def read_local_value(self, path: str) -> bytes:
+        return self.read_value(path)
+
     def read_report(self, path: str) -> Report:
         with self.mutex:
             report = Report(has_file=True, is_valid=path not in self.invalid_paths)
@@ -51,27 +65,19 @@ class FakeDirectory:
                 report.waiters += bool(file.wanted_mode)
                 if file.has_written:
                     report.writer = file.describe()
-            report.holders = self._describe_holders(path)
+            report.holders = self.describe_holders(path)
             if path == DIRECTORY_LOCK:
                 for key in sorted(self.queues.keys() - {path}):
-                    report.below += [(key, holder) for holder in self._describe_holders(key)]
+                    report.below += [(key, holder) for holder in self.describe_holders(key)]
             else:
-                report.above = [(".", holder) for holder in self._describe_holders(DIRECTORY_LOCK)]
+                report.above = [(".", holder) for holder in self.describe_holders(DIRECTORY_LOCK)]
             return report
 
-    def read_listing(self, path: str) -> bytes:
-        with self.mutex:
-            names = sorted(self.values.keys() - {DIRECTORY_LOCK})
-            return b"".join(self._describe_value(name) for name in names if self.values[name])
+    def follow(self, subject: str, on_change: Job) -> _FakeListingStream:
+        return _FakeListingStream(self, subject, on_change)
 
-    def query_session(self) -> None:
-        return None
-
-    def without_set_up(self) -> FakeDirectory:
-        return self
-
-    def for_watch(self) -> FakeDirectory:
-        return self
+    def new_member(self, path: str, value: bytes) -> FakeMember:
+        return FakeMember(self, path, value)
 
     def subscribe(self, path: str, on_change: Job) -> _FakeSubscription:
         return _FakeSubscription(self, path, on_change)
@@ -92,13 +98,20 @@ class FakeDirectory:
             return False
         queue.remove(file)
         file.stop_waiting()
+        self.end_term(file)
         if not queue:
             del self.queues[file.path]
-            if not self._keep_values and file.path != DIRECTORY_LOCK:
-                self.values.pop(file.path, None)
-                self.invalid_paths.discard(file.path)
+        if self._is_forgettable(file.path) or (file.is_member and not queue):
+            self.values.pop(file.path, None)
+            self.invalid_paths.discard(file.path)
         self.settle(file.path)
         return True
+
+    def end_term(self, file: FakeFile) -> None:
+        """Erase the value of a leader or a member, which is giving up the right to write."""
+        is_term = file.is_member or (file.options.is_leader and not self._keep_values)
+        if is_term and file.has_written and self.values.pop(file.path, b""):
+            self.invalid_paths.add(file.path)
 
     def settle(self, path: str) -> None:
         """Grant what a change to a file allows, and tell the holders that are still in the way."""
@@ -150,6 +163,12 @@ class FakeDirectory:
                 waiters -= reached
                 unvisited += reached
         return False
+
+    def _is_forgettable(self, path: str) -> bool:
+        """Report whether a key would have no file on a mount."""
+        if self._keep_values or path == DIRECTORY_LOCK:
+            return False
+        return path not in self.queues and not self.values.get(path)
 
     def _candidates(self, paths: list[str]) -> list[FakeFile]:
         """Return the requests that may be grantable, oldest first."""
@@ -229,17 +248,22 @@ class FakeDirectory:
     def _holders(self, path: str) -> list[FakeFile]:
         return list(itertools.takewhile(lambda file: file.mode, self.queues.get(path, [])))
 
-    def _describe_holders(self, path: str) -> list[Holder]:
+    def describe_holders(self, path: str) -> list[Holder]:
         return [file.describe() for file in self._holders(path) if file.mode != "nl"]
 
-    def _describe_value(self, name: str) -> bytes:
-        line = b"value name=%s" % name.encode()
+    def describe_listing(self, subject: str) -> Iterator[str]:
+        for name, value in sorted(self.values.items()):
+            holder = self._describe_writer(name)
+            if value and name != DIRECTORY_LOCK and (holder or subject == "values"):
+                yield f"value name={name}{holder} data={escape_data(value)}"
+
+    def _describe_writer(self, name: str) -> str:
         for file in self._holders(name):
             if file.has_written and file.mode in WRITE_MODES and name not in self.invalid_paths:
                 holder = file.describe()
-                host = _escape(holder.host.encode())
-                line += b" host=%s pid=%d token=%d" % (host, holder.pid, holder.token)
-        return b"%s data=%s\n" % (line, _escape(self.values[name]))
+                host = escape_data(holder.host.encode())
+                return f" host={host} pid={holder.pid} token={holder.token}"
+        return ""
 
 
 class FakeSemaphore(FakeDirectory):
@@ -250,6 +274,7 @@ class FakeSemaphore(FakeDirectory):
     def __init__(self, count: int) -> None:
         super().__init__(keep_values=True)
         self._count = count
+        self.has_several_slots = count > 1
 
     def read_report(self, path: str) -> Report:
         return super().read_report(DIRECTORY_LOCK)
@@ -257,19 +282,11 @@ class FakeSemaphore(FakeDirectory):
     def read_status(self, path: str) -> Status:
         with self.mutex:
             slots = sorted(self.queues.keys() - {self.ANY_SLOT}, key=int)
-            holders = [holder for slot in slots for holder in self._describe_holders(slot)]
+            holders = [holder for slot in slots for holder in self.describe_holders(slot)]
             return Status(holders, len(self.queues.get(self.ANY_SLOT, [])))
 
     def is_deadlock_victim(self, file: FakeFile) -> bool:
-        """Other workers of the holder's task only wait for their turn; see _slot_workers.py."""
-        if self._count != 1:
-            return False
-        member = file.options.slot_member
-        for holder in self._holders("1"):
-            outer = holder.options.slot_member
-            if holder.task == file.task and member and outer and member.is_nested_in(outer):
-                return True
-        return False
+        return self._count == 1 and any(holder.task == file.task for holder in self._holders("1"))
 
     def settle(self, path: str) -> None:
         waiters = self.queues.get(self.ANY_SLOT, [])
@@ -306,15 +323,24 @@ class _FakeSubscription:
             self._directory.subscriptions.discard(self)
 
 
-def _escape(data: bytes) -> bytes:
-    return re.sub(rb"[ \n\\]", lambda match: b"\\%03o" % ord(match[0]), data)
+class _FakeListingStream(_FakeSubscription):
+    """Each of its reports has the whole state."""
+
+    def __init__(self, directory: FakeDirectory, subject: str, on_change: Job) -> None:
+        super().__init__(directory, DIRECTORY_LOCK, on_change)
+        self._subject = subject
+
+    def read_report(self, is_resume: bool) -> list[str]:
+        self.renew()
+        with self._directory.mutex:
+            return ["clear", *self._directory.describe_listing(self._subject), "end"]
 
 
 def _excludes(other: FakeFile, mode: str, waiter: FakeFile) -> bool:
     """Report whether other, in a mode, is in the way. Either one may be the directory."""
     if other.path == waiter.path:
         return conflicts(mode, waiter.wanted_mode)
-    if other.task == waiter.task:
+    if other.task == waiter.task or other.is_member:
         return False
     if other.path == DIRECTORY_LOCK:
         return conflicts(mode, intent_of(waiter.wanted_mode))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from ._backend import DIRECTORY_LOCK, LOST, Grant, Listener
 from ._modes import WRITE_MODES
 from ._options import Options
+from ._scheduler import Reply
 from ._status import Holder
 from ._threads import Doorbell, Job, start_thread
 
@@ -38,6 +39,7 @@ class FakeFile:
         self.arrival = 0
         self.place = 0  # of a conversion among the waiting ones; 0 at first, when it passes them
         self.has_written = False
+        self.is_member = False  # see _fake_member.py
         self.lets_keys_pass = False
         self._directory = directory
         self._listener = listener
@@ -53,25 +55,11 @@ class FakeFile:
             grant = self._read_outcome()
         return (self, grant) if grant else None
 
-    def is_stale(self) -> bool:
-        return False
-
-    def withdraw(self) -> None:
-        self.release()
-        self.close()
-
-    def commit(self, value: bytes) -> None:
+    def commit(self, value: bytes) -> Reply[None]:
         with self._directory.mutex:
             self._check_held()
-            self._directory.values[self.path] = value
-            self._directory.invalid_paths.discard(self.path)
-            self.has_written = True
-            self._directory.settle(self.path)
-
-    def invalidate(self) -> None:
-        with self._directory.mutex:
-            if self.is_held():
-                self._directory.invalid_paths.add(self.path)
+            self.store_value(value)
+        return Reply[None]().succeed(None)
 
     def is_held(self) -> bool:
         return self in self._directory.queues.get(self.path, [])
@@ -82,12 +70,13 @@ class FakeFile:
     def is_wanted(self) -> bool:
         return self._is_wanted
 
-    def restart_ttl(self, ttl: float) -> None:
+    def restart_ttl(self, ttl: float) -> Reply[None]:
         with self._directory.mutex:
             self._check_held()
             if self._ttl_timer:
                 self._ttl_timer.cancel()
             self._ttl_timer = _Timer(self._directory, ttl, self._expire)
+        return Reply[None]().succeed(None)
 
     def is_converting(self) -> bool:
         return bool(self.wanted_mode)
@@ -102,19 +91,27 @@ class FakeFile:
             self._check_held()
             return self._read_outcome()
 
-    def cancel_conversion(self) -> str:
+    def cancel_conversion(self) -> None:
         with self._directory.mutex:
             self.stop_waiting()
             self._directory.settle(self.path)
-            return self.mode
 
-    def release(self) -> bool:
+    def release(self, marks_value: bool = False) -> None:
+        self._remove(marks_value)
+
+    def is_released(self) -> bool:
+        return True
+
+    def drop(self) -> None:
+        self._remove(marks_value=self.mode in WRITE_MODES)
+
+    def _remove(self, marks_value: bool) -> None:
         with self._directory.mutex:
-            return self._directory.remove(self)
-
-    def close(self) -> None:
-        if self._ttl_timer:
-            self._ttl_timer.cancel()
+            if marks_value and self.is_held():
+                self._directory.invalid_paths.add(self.path)
+            self._directory.remove(self)
+            if self._ttl_timer:
+                self._ttl_timer.cancel()
 
     # The remaining methods need the directory's mutex.
 
@@ -135,12 +132,20 @@ class FakeFile:
         if self.mode != self.wanted_mode:
             if self.mode not in WRITE_MODES:
                 self.token = next(self._directory.tokens)
+            if self.wanted_mode not in WRITE_MODES:
+                self._directory.end_term(self)
             self.mode = self.wanted_mode
             self.has_written = self.has_written and self.mode in WRITE_MODES
             self._since = datetime.now(timezone.utc)
             self._is_wanted = False
         self.stop_waiting()
         self._listener.on_answer()
+
+    def store_value(self, value: bytes) -> None:
+        self._directory.values[self.path] = value
+        self._directory.invalid_paths.discard(self.path)
+        self.has_written = True
+        self._directory.settle(self.path)
 
     def stop_waiting(self) -> None:
         self.wanted_mode = ""

@@ -1,44 +1,35 @@
 """Follows a key or a directory through outages, for Locks.watch, Locks.observe and their plurals.
 
-All iterators that wait for the same thing share one _Follower, and so one stream. Its events only
-say when to look again. An iterator has nothing open while the body of the application's loop runs,
-so that can break, fork or take its time, and the next result is never stale.
+All iterators that wait for the same thing share one _Follower, and so one stream. Each wait starts
+with a look, so its result is never stale, however long the application's loop has taken.
 
-Only a directory's stream stays open for a moment longer. While there is one, the daemon remembers
-the members, and need not ask their hosts about all of them for each change.
+A key's iterator has nothing open between waits. A directory's follower keeps reading until
+its iterators have ended, because a new stream would have to start with the whole state, and would
+not know of an outage in between.
 """
 
 from __future__ import annotations
 
 import copy
-import os
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, Protocol
 
 from ._backend import Directory
 from ._dead_mount import dead_mounts
-from ._errors import DisconnectedError, NotMountedError, translate
+from ._errors import OUTAGES, translate
 from ._event import Event
-from ._listing import ListingReader, explain_listing_error
+from ._listing import Listing, ListingReader
 from ._stops import POLL_INTERVAL, stop_poller
 from ._threads import Doorbell, Job, PerProcess, Pool, sleep, unpatched
-
-_T = TypeVar("_T")
-_Read = Callable[[Directory, str], _T]
 
 # Times are in seconds.
 _TICK = 1
 _LOOK_INTERVAL = 1  # No event reports an expired lease, or that the daemon or a directory is back.
 _MAX_SILENCE = 5  # after which the daemon counts as frozen
 _EVENT_PAUSE = 0.02  # limits the cost of events that change nothing, as with a busy lock
-_LINGER = 2  # for which a directory's stream outlasts its last wait
-
-# The pause after a listing is a multiple of the time that it took, so that it grows with the size.
-_REST_FACTOR = 3
-_MAX_REST = 0.25
 
 _NOTHING_YET = object()
 
@@ -47,27 +38,33 @@ _NOTHING_YET = object()
 _monotonic: Callable[[], float] = partial(unpatched("time", "monotonic"))
 
 
-def read_value(directory: Directory, path: str) -> bytes:
-    return directory.read_value(path)
+class Reader(Protocol):
+    """Reads what one follower follows. Its methods may block, and are called one at a time."""
+
+    def read(self) -> object:
+        """Return the current state, and call on_change when there may be a new one."""
+
+    def close(self) -> None:
+        """Close the stream. A later read opens another."""
+
+
+_NewReader = Callable[[Directory, str, Job], Reader]  # The job is on_change.
 
 
 def follow(
-    directory: Directory, path: str, read: _Read[_T], stop: threading.Event | None
-) -> Generator[_T | None, None, None]:
-    last: object = _NOTHING_YET
-    while stop is None or not stop.is_set():
-        wait = _Wait(directory, path, read, last)
-        try:
-            wait.start()
-            _wait_unless_stopped(wait.ended, stop)
-        finally:
-            wait.close()
-        if wait.outcome is _NOTHING_YET:
-            return
-        last = wait.outcome
-        directory = wait.directory
-        read = wait.read
-        yield wait.result()
+    directory: Directory, path: str, new_reader: _NewReader, stop: threading.Event | None
+) -> Generator[Any, None, None]:
+    with _Iteration(directory, path, new_reader) as iteration:
+        while stop is None or not stop.is_set():
+            wait = _Wait(iteration)
+            try:
+                wait.start()
+                _wait_unless_stopped(wait.ended, stop)
+            finally:
+                wait.close()
+            if wait.outcome is _NOTHING_YET:
+                return
+            yield wait.take_result()
 
 
 def _wait_unless_stopped(ended: Event, stop: threading.Event | None) -> None:
@@ -85,37 +82,53 @@ def _wait_unless_stopped(ended: Event, stop: threading.Event | None) -> None:
 
 
 async def follow_async(
-    directory: Directory, path: str, read: _Read[_T]
-) -> AsyncGenerator[_T | None, None]:
-    last: object = _NOTHING_YET
-    while True:
-        wait = _Wait(directory, path, read, last)
-        try:
-            wait.start()
-            await wait.ended.wait_async()
-        finally:
-            wait.close()
-        last = wait.outcome
-        directory = wait.directory
-        read = wait.read
-        yield wait.result()
+    directory: Directory, path: str, new_reader: _NewReader
+) -> AsyncGenerator[Any, None]:
+    with _Iteration(directory, path, new_reader) as iteration:
+        while True:
+            wait = _Wait(iteration)
+            try:
+                wait.start()
+                await wait.ended.wait_async()
+            finally:
+                wait.close()
+            yield wait.take_result()
 
 
-class _Wait(Generic[_T]):
-    """One iterator's wait for a result that differs from its last. None stands for "unknown"."""
+class _Iteration:
+    """What one iterator follows, and what it has yielded last. None stands for "unknown"."""
 
-    def __init__(self, directory: Directory, path: str, read: _Read[_T], last: object) -> None:
+    def __init__(self, directory: Directory, path: str, new_reader: _NewReader) -> None:
         self.directory = directory
         self.path = path
-        self.read = read
-        self.last = last
-        kind = type(read) if isinstance(read, ListingReader) else read
-        self.subject = (directory.identity, path, kind)
-        self.outcome: Any = _NOTHING_YET  # a result or an exception
+        self.new_reader = new_reader
+        self.subject = (directory.identity, path, new_reader)
+        self.last: object = _NOTHING_YET
+        self.dispatcher: _Dispatcher | None = None  # of its latest wait; a fork changes it
+
+    def __enter__(self) -> _Iteration:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """The garbage collector can call this on any thread, so it must take no mutex."""
+        if self.dispatcher:
+            self.dispatcher.submit_without_waking(partial(self.dispatcher.end_iteration, self))
+
+
+class _Wait:
+    """One iterator's wait for a result that differs from its last."""
+
+    def __init__(self, iteration: _Iteration) -> None:
+        self.iteration = iteration
+        self.subject = iteration.subject
+        self.last = iteration.last
+        self.outcome: object = _NOTHING_YET  # a state or an exception
         self.ended = Event()
+        self._result: object = None
         self._dispatcher = _dispatcher.get()
 
     def start(self) -> None:
+        self.iteration.dispatcher = self._dispatcher
         self._dispatcher.waits.add(self)
         self._dispatcher.submit(partial(self._dispatcher.add, self))
 
@@ -125,17 +138,17 @@ class _Wait(Generic[_T]):
             self._dispatcher.submit(partial(self._dispatcher.remove, self))
 
     def end(self, outcome: object) -> None:
+        """For a Listing, no look may be under way, because it would change the items."""
         if self.outcome is _NOTHING_YET:
+            self._result = outcome.items.copy() if isinstance(outcome, Listing) else outcome
             self.outcome = outcome
         self.ended.set()
 
-    def result(self) -> _T | None:
+    def take_result(self) -> object:
         if isinstance(self.outcome, Exception):
             raise copy.copy(self.outcome)  # Each iterator needs its own traceback.
-        result: _T | None = self.outcome
-        if isinstance(result, dict):
-            return copy.copy(result)  # Each caller may change its own.
-        return result
+        self.iteration.last = self.outcome
+        return self._result
 
 
 class _Dispatcher:
@@ -144,7 +157,7 @@ class _Dispatcher:
     def __init__(self) -> None:
         self.pool = Pool(32)  # of its own, so that followers cannot delay a lock
         self.followers: dict[object, _Follower] = {}
-        self.waits: set[_Wait[Any]] = set()  # also those that have no follower yet
+        self.waits: set[_Wait] = set()  # also those that have no follower yet
         self.has_progress = False  # Some look has ended since the last tick.
         self._jobs: deque[Job] = deque()
         self._doorbell = Doorbell()
@@ -153,18 +166,26 @@ class _Dispatcher:
         return [self._serve, self.pool.serve]
 
     def submit(self, job: Job) -> None:
-        """Only this method and the set of waits are for other threads."""
+        """Only the submit methods and the set of waits are for other threads."""
         self._jobs.append(job)
         self._doorbell.ring()
 
-    def add(self, wait: _Wait[Any]) -> None:
+    def submit_without_waking(self, job: Job) -> None:
+        """The job runs by the next tick. Under PyPy, ringing the doorbell takes a mutex."""
+        self._jobs.append(job)
+
+    def add(self, wait: _Wait) -> None:
         if wait.subject not in self.followers:
-            self.followers[wait.subject] = _Follower(self, wait)
+            self.followers[wait.subject] = _Follower(self, wait.iteration)
         self.followers[wait.subject].add(wait)
 
-    def remove(self, wait: _Wait[Any]) -> None:
+    def remove(self, wait: _Wait) -> None:
         if follower := self.followers.get(wait.subject):
             follower.remove(wait)
+
+    def end_iteration(self, iteration: _Iteration) -> None:
+        if follower := self.followers.get(iteration.subject):
+            follower.end_iteration(iteration)
 
     def _serve(self) -> None:
         while True:
@@ -198,23 +219,20 @@ _dispatcher = PerProcess(_Dispatcher)
 
 
 class _Follower:
-    """Looks at one key on behalf of all who wait for it to change, until nobody does."""
+    """Looks at a key or a directory on behalf of all who follow it, until nobody does."""
 
-    def __init__(self, dispatcher: _Dispatcher, first: _Wait[Any]) -> None:
+    def __init__(self, dispatcher: _Dispatcher, first: _Iteration) -> None:
         self._dispatcher = dispatcher
         self._subject = first.subject
         self._path = first.path
-        self._read = first.read
-        self._lister = first.read if isinstance(first.read, ListingReader) else None
-        self._directory = first.directory
-        self._watched: Directory | None = None
         on_change = partial(dispatcher.submit, self._look)
-        self._subscription = first.directory.subscribe(first.path, on_change)
+        self._reader = first.new_reader(first.directory, first.path, on_change)
+        self._iterations: set[_Iteration] = set()  # those that keep it reading between their waits
 
         self._outcome: object = _NOTHING_YET
-        self._new_waits: set[_Wait[Any]] = set()  # The look under way is too old for these.
-        self._served_waits: set[_Wait[Any]] = set()  # It is the first one for these.
-        self._settled_waits: set[_Wait[Any]] = set()  # These already have the latest outcome.
+        self._new_waits: set[_Wait] = set()  # The look under way is too old for these.
+        self._served_waits: set[_Wait] = set()  # It is the first one for these.
+        self._settled_waits: set[_Wait] = set()  # These already have the latest outcome.
 
         self._is_looking = False  # also while the look waits for a thread
         self._is_reading = False
@@ -222,25 +240,26 @@ class _Follower:
         self._next_read_at = 0.0
         self._since_look = 0.0
         self._silence = 0.0
-        self._linger_left = 0.0
 
-    def add(self, wait: _Wait[Any]) -> None:
+    def add(self, wait: _Wait) -> None:
         self._new_waits.add(wait)
-        if self._lister:
-            self._linger_left = _LINGER
+        if isinstance(self._reader, ListingReader):
+            self._iterations.add(wait.iteration)
         self._look()
 
-    def remove(self, wait: _Wait[Any]) -> None:
+    def remove(self, wait: _Wait) -> None:
         self._new_waits.discard(wait)
         self._served_waits.discard(wait)
         self._settled_waits.discard(wait)
-        self._linger_left = 0  # The iterator has ended.
+        self._close_if_unused()
+
+    def end_iteration(self, iteration: _Iteration) -> None:
+        self._iterations.discard(iteration)
         self._close_if_unused()
 
     def tick(self) -> None:
         """Count ticks instead of reading a clock, so that our own pause is not silence."""
-        if not self._has_waits() and not self._is_looking:
-            self._linger_left -= _TICK
+        if not self._is_used() and not self._is_looking:
             self._close_if_unused()
         elif not self._is_looking:
             self._since_look += _TICK
@@ -249,13 +268,12 @@ class _Follower:
         elif self._is_reading or not self._dispatcher.has_progress:
             self._silence += _TICK
             if self._silence > _MAX_SILENCE:
-                if self._lister:
-                    self._lister.note_outage()
                 self._serve_new_waits()
                 self._publish(None)
 
-    def _has_waits(self) -> bool:
-        return bool(self._new_waits or self._served_waits or self._settled_waits)
+    def _is_used(self) -> bool:
+        has_waits = bool(self._new_waits or self._served_waits or self._settled_waits)
+        return has_waits or bool(self._iterations)
 
     def _serve_new_waits(self) -> None:
         self._served_waits |= self._new_waits
@@ -263,7 +281,7 @@ class _Follower:
 
     def _look(self) -> None:
         self._must_look_again = self._is_looking
-        if self._has_waits() and not self._is_looking:
+        if self._is_used() and not self._is_looking:
             self._is_looking = True
             self._serve_new_waits()
             self._dispatcher.pool.submit(self._read_and_report)
@@ -287,17 +305,13 @@ class _Follower:
             if outcome == wait.last:
                 self._settled_waits.add(wait)
             else:
-                if self._watched is not None:
-                    # Otherwise its next wait could count as a first use, and create the directory.
-                    wait.directory = self._watched
-                wait.read = self._read  # A ListingReader's memory must outlast this follower.
                 wait.end(outcome)
         self._served_waits.clear()
 
     def _close_if_unused(self) -> None:
-        if not self._has_waits() and not self._is_looking and self._linger_left <= 0:
+        if not self._is_used() and not self._is_looking:
             del self._dispatcher.followers[self._subject]
-            self._dispatcher.pool.submit(self._subscription.close)
+            self._dispatcher.pool.submit(self._reader.close)
 
     # The remaining methods run on the pool's threads.
 
@@ -310,30 +324,18 @@ class _Follower:
         self._dispatcher.submit(partial(self._finish_look, outcome))
 
     def _read_after_pause(self) -> object:
-        if 0 < (pause := self._next_read_at - _monotonic()) <= _MAX_REST:
+        if 0 < (pause := self._next_read_at - _monotonic()) <= _EVENT_PAUSE:
             sleep(pause)
         self._is_reading = True
-        started_at = _monotonic()
         outcome = self._read_outcome()
-        ended_at = _monotonic()
-        rest = min(_REST_FACTOR * (ended_at - started_at), _MAX_REST) if self._lister else 0
-        self._next_read_at = ended_at + max(rest, _EVENT_PAUSE)
+        self._next_read_at = _monotonic() + _EVENT_PAUSE
         return outcome
 
     def _read_outcome(self) -> object:
         try:
-            if self._watched is None:
-                self._watched = self._directory.for_watch()
-            self._subscription.renew()
-            return self._read(self._watched, self._path)
+            return self._reader.read()
         except Exception as error:
-            self._subscription.close()  # On a dead mount, it would hold up the next daemon.
+            self._reader.close()  # On a dead mount, it would hold up the next daemon.
             explained = translate(error, self._path)
             dead_mounts.note_failure(explained)
-            if isinstance(explained, (DisconnectedError, NotMountedError)):
-                if self._lister:
-                    self._lister.note_outage()
-                return None
-            if self._lister:
-                return explain_listing_error(explained, os.path.dirname(self._path))
-            return explained
+            return None if isinstance(explained, OUTAGES) else explained

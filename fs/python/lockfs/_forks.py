@@ -1,4 +1,7 @@
-"""Closes the descriptors that a forked child inherits. They would keep a dead parent's locks."""
+"""Closes the channels and event streams that a forked child inherits.
+
+They would keep the mount busy, and even a dead parent's locks if the daemon cannot see that parent.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +48,15 @@ class OpenFiles:
         # The child's own opens must wait, because they can have the same names.
         with self._mutexes.setdefault(pid, new_mutex()):
             if self._pid != pid and self._names:
-                _close_by_name({os.path.basename(alias) for alias in self._names.values()})
+                _close_by_name({_name_of(alias) for alias in self._names.values()})
                 self._names = {}
             self._pid = pid
+
+
+def _name_of(path: str) -> str:
+    """Return the alias in a path, without its directory, which /proc may spell differently."""
+    start = path.rfind("/", 0, path.rfind("@")) + 1
+    return path[start:]
 
 
 def _close_by_name(names: set[str]) -> None:
@@ -55,7 +64,7 @@ def _close_by_name(names: set[str]) -> None:
         for fd in os.listdir("/proc/self/fd"):
             with suppress(OSError):
                 path = os.readlink(f"/proc/self/fd/{fd}").removesuffix(" (deleted)")
-                if os.path.basename(path) in names:
+                if _name_of(path) in names:
                     close_descriptor(int(fd))
 
 

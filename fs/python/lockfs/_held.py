@@ -20,7 +20,8 @@ from ._wanted import WantedWatch
 class Lock:
     """A lock that is held.
 
-    lost: set when the lock, or another one in its LockSet, is lost. Stop working then.
+    lost: set when the lock, or another one in its LockSet, is lost. Stop working then. In a forked
+    child, which does not hold its parent's locks, it is set from the start.
     """
 
     def __init__(self, claim: Claim, path: str) -> None:
@@ -28,27 +29,12 @@ class Lock:
         self._claim = claim
         self._path = path
         self._wanted_watches: list[WantedWatch] = []
-        self._replaced_tokens: list[int] = []
         self._conversions: list[object] = []  # the calls that are under way
 
     @property
     def token(self) -> int:
         """The fencing token, higher than that of every earlier holder; 0 below the mode "pw"."""
         return self._claim.grants[self._path].token
-
-    @token.setter
-    def token(self, token: int) -> None:
-        """A unit test may set a token, to see what its storage does with a stale one."""
-        self._replaced_tokens.append(self.token)
-        self._set_token(token)
-
-    @token.deleter
-    def token(self) -> None:
-        """This is how mock.patch.object takes its token back."""
-        self._set_token(self._replaced_tokens.pop())
-
-    def _set_token(self, token: int) -> None:
-        self._claim.grants[self._path] = self._claim.grants[self._path]._replace(token=token)
 
     @property
     def mode(self) -> str:
@@ -73,7 +59,10 @@ class Lock:
 
     @property
     def valid(self) -> bool:
-        """False if an earlier holder was killed, revoked or lost its host, until a value is set."""
+        """False if an earlier holder did not finish, until a value is set.
+
+        Without keep_values, it is also false for a new key, whose history is unknown.
+        """
         return self._claim.grants[self._path].is_valid
 
     def set_value(self, value: bytes) -> None:

@@ -24,7 +24,7 @@ class KeyCalls:
         timeout: float | None = None,
         ttl: float | None = None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
+        invalidate_on_error: bool = True,
         stop: threading.Event | None = None,
     ) -> LockRequest:
         """Return a request that holds the key's lock during a `with` or `async with` block.
@@ -35,7 +35,8 @@ class KeyCalls:
 
         `mode` is "nl", "cr", "cw", "pr" (the same as shared=True), "pw" or "ex" (the default).
         With `detect_deadlocks`, a wait that is part of a deadlock can fail with DeadlockError.
-        With `invalidate_on_error`, the value is marked invalid unless the block ends normally.
+        The value is marked invalid unless the block ends normally. With invalidate_on_error=False,
+        an exception or an expired TTL leaves it valid.
         """
         options = checked_options(
             shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
@@ -51,7 +52,7 @@ class KeyCalls:
         timeout: float | None = None,
         ttl: float | None = None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
+        invalidate_on_error: bool = True,
         stop: threading.Event | None = None,
     ) -> LockSetRequest:
         """Like lock, for several keys: the block runs with all of their locks, or not at all.

@@ -12,7 +12,7 @@ from ._status import Holder, Report
 class Leader:
     """The exclusive holder of a key. Its value is empty until it has set one itself.
 
-    For observe_all, it can also hold the key in "pw".
+    For observe_all, it can also be a registered member, or hold the key in "pw".
     """
 
     value: bytes
@@ -26,7 +26,7 @@ def read_leader(directory: Directory, path: str) -> Leader | None:
     while holder := _exclusive_holder(report):
         if report.writer != holder or not report.is_valid:
             return Leader(b"", holder.host, holder.pid, holder.token)
-        value = directory.read_value(path)
+        value = directory.read_local_value(path)
         # If the same lock is still held, nobody else can have written in between.
         report = directory.read_report(path)
         if report.writer and report.writer.token == holder.token and report.is_valid:

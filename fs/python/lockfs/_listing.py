@@ -1,129 +1,141 @@
-"""Reads a directory's values or members, for Locks.watch_all and Locks.observe_all."""
+"""Applies the daemon's reports about a directory to a map, for watch_all and observe_all.
+
+The daemon has all the rules; see "Follow a directory" in the manual's protocol.md.
+"""
 
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterator
-from functools import partial
+import hashlib
+import os
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from ._backend import Directory
-from ._errors import LockError, UnsupportedError
-from ._ioctl import Lease, Session
+from ._errors import OUTAGES, LockError, translate
 from ._keys import key_of_name
 from ._leader import Leader
+from ._lines import Fields, parse_fields, unescape_data
 from ._refusals import permission_error
-from ._roster import Members, Roster
-from ._status import unescape
-from ._threads import monotonic
+from ._threads import Job
 
 _T = TypeVar("_T")
-_Fields = dict[bytes, bytes]  # of one line, still escaped
 
-_DEFAULT_SESSION_TTL = 10.0  # seconds; stands in while the directory has always been missing
+# Several files can be listed under one key, as `a%3Ab` and `a:b` are. The lowest rank wins.
+_Rank = tuple[bool, str]  # whether no key maps to the file, and its name
 
-_monotonic = partial(monotonic)  # hidden from freezegun, as in _following.py
+
+@dataclass(frozen=True)
+class Listing(Generic[_T]):
+    """One state of a directory. Two of them are compared without a look at their items."""
+
+    checksum: int
+    items: dict[str, _T] = field(compare=False)  # the reader's own, which its next read changes
 
 
 class ListingReader(Generic[_T]):
-    """Remembers the last text, so that it need not parse an unchanged directory again."""
+    """See _following.Reader. Its map outlasts a stream."""
 
-    def __init__(self) -> None:
-        self._text = b""
-        self._present: dict[str, _T] = {}
+    subject: str  # of the stream
 
-    def __call__(self, directory: Directory, path: str) -> dict[str, _T] | None:
-        return self._read_present(directory, path)
+    def __init__(self, directory: Directory, path: str, on_change: Job) -> None:
+        self._path = path
+        self._stream = directory.follow(self.subject, on_change)
+        self._is_known = False
+        self._had_outage = False  # since the last report of a state
 
-    def note_outage(self) -> None:
-        pass
+        self._files: dict[str, dict[_Rank, _T]] = {}  # by key
+        self._items: dict[str, _T] = {}
+        self._checksum = 0  # the sum of the items' hashes
 
-    def _item_of(self, fields: _Fields) -> _T | None:
-        """Return what to list for a file, or None to leave it out."""
+    def read(self) -> Listing[_T] | None:
+        try:
+            lines = self._stream.read_report(is_resume=self._had_outage)
+        except Exception as error:
+            explained = _explain_error(translate(error, self._path), os.path.dirname(self._path))
+            self._is_known = False
+            self._had_outage |= isinstance(explained, OUTAGES)
+            raise explained from None
+        for line in lines:
+            self._apply(line)
+        return Listing(self._checksum, self._items) if self._is_known else None
+
+    def close(self) -> None:
+        self._stream.close()
+
+    def _parse_item(self, fields: Fields) -> _T:
         raise NotImplementedError
 
-    def _read_present(self, directory: Directory, path: str) -> dict[str, _T]:
-        text = directory.read_listing(path)
-        if text != self._text:
-            self._present = self._parse(text)
-            self._text = text
-        return self._present
+    def _apply(self, line: str) -> None:
+        kind, _, rest = line.partition(" ")
+        if kind == "clear":
+            self._files = {}
+            self._items = {}
+            self._checksum = 0
+        elif kind == "value":
+            fields = parse_fields(rest)
+            self._update_file(fields["name"], self._parse_item(fields))
+        elif kind == "gone":
+            self._update_file(parse_fields(rest)["name"], None)
+        elif kind == "end":
+            self._is_known = True
+            self._had_outage = False
+        elif kind == "unknown":
+            self._is_known = False
+            self._had_outage = True
 
-    def _parse(self, text: bytes) -> dict[str, _T]:
-        """A file of no key is listed under its name, unless a key has that."""
-        items: dict[str, _T] = {}
-        for fields in _value_lines(text):
-            item = self._item_of(fields)
-            if item is None:
-                continue
-            name = unescape(fields[b"name"]).decode(errors="replace")
-            key = key_of_name(name)
-            if key is None:
-                items.setdefault(name, item)
-            else:
-                items[key] = item
-        return items
+    def _update_file(self, escaped_name: str, item: _T | None) -> None:
+        name = _parse_text(escaped_name)
+        own_key = key_of_name(name)
+        key = own_key or name
+        rank = (own_key is None, escaped_name)
+
+        files = self._files.setdefault(key, {})
+        if item is None:
+            files.pop(rank, None)
+        else:
+            files[rank] = item
+
+        if key in self._items:
+            self._checksum -= _hash_item(key, self._items[key])
+        if files:
+            self._items[key] = files[min(files)]
+            self._checksum += _hash_item(key, self._items[key])
+        else:
+            self._items.pop(key, None)
+            del self._files[key]
 
 
 class ValuesReader(ListingReader[bytes]):
-    def _item_of(self, fields: _Fields) -> bytes:
-        return unescape(fields[b"data"])
+    subject = "values"
+
+    def _parse_item(self, fields: Fields) -> bytes:
+        return unescape_data(fields["data"])
 
 
 class MembersReader(ListingReader[Leader]):
-    def __init__(self) -> None:
-        super().__init__()
-        self._roster = Roster()
-        self._session: Session | None = None
+    subject = "members"
 
-    def __call__(self, directory: Directory, path: str) -> Members | None:
-        present = self._read_present(directory, path)
-        if session := directory.query_session():
-            before = self._session or session
-            # The application's loop may have been busy until the host had a new session.
-            if session.id != before.id:
-                self.note_outage()
-            elif _shows_risk(before.lease, session.lease):
-                self._roster.note_risk()
-            self._session = session
-        session_ttl = self._session.lease.session_ttl if self._session else _DEFAULT_SESSION_TTL
-        return self._roster.update(present, _monotonic(), session_ttl)
-
-    def note_outage(self) -> None:
-        self._roster.note_outage()
-
-    def _item_of(self, fields: _Fields) -> Leader | None:
-        if b"token" not in fields:
-            return None
+    def _parse_item(self, fields: Fields) -> Leader:
         return Leader(
-            value=unescape(fields[b"data"]),
-            host=unescape(fields[b"host"]).decode(errors="replace"),
-            pid=int(fields[b"pid"]),
-            token=int(fields[b"token"]),
+            value=unescape_data(fields["data"]),
+            host=_parse_text(fields["host"]),
+            pid=int(fields["pid"]),
+            token=int(fields["token"]),
         )
 
 
-def _shows_risk(before: Lease, lease: Lease) -> bool:
-    """Members step down before their lease expires, and when their daemon starts to shut down."""
-    is_in_jeopardy = lease.left < lease.session_ttl / 2
-    has_begun_to_drain = lease.is_draining and not before.is_draining
-    return is_in_jeopardy or has_begun_to_drain
+def _parse_text(escaped: str) -> str:
+    return unescape_data(escaped).decode(errors="replace")
 
 
-def _value_lines(text: bytes) -> Iterator[_Fields]:
-    """Parse the contents of DIR/.lock@nl,values."""
-    for line in text.split(b"\n"):
-        kind, *words = line.split(b" ")
-        if kind == b"value":
-            pairs = (word.partition(b"=") for word in words)
-            yield {name: escaped for name, _, escaped in pairs}
+def _hash_item(key: str, item: object) -> int:
+    """With the built-in hash, a sum could stay the same when two keys swap their values."""
+    return int.from_bytes(hashlib.sha256(ascii((key, item)).encode()).digest(), "big")
 
 
-def explain_listing_error(error: Exception, directory: str) -> Exception:
+def _explain_error(error: Exception, directory: str) -> Exception:
     code = error.errno if isinstance(error, OSError) else None
-    if code == errno.EINVAL:
-        advice = "needs lockfs 0.12 or later; upgrade the daemon"
-        return UnsupportedError(f"{directory}: following a directory {advice}")
     if code == errno.ENOTDIR:
         text = "not a directory; a file is in the place of the directory or of a parent"
         return NotADirectoryError(errno.ENOTDIR, text, directory)

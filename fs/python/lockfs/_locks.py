@@ -7,40 +7,42 @@ import os
 import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from typing import TypeVar, overload
+from typing import Literal, TypeVar, overload
 
+from . import _campaign
 from ._backend import DIRECTORY_LOCK, Directory
 from ._claim import OUTAGE_PAUSE, Claim
 from ._dead_mount import dead_mounts
-from ._errors import DisconnectedError, LostError, NotMountedError, StoppedError, translate
+from ._errors import translate
 from ._fake import FakeDirectory
-from ._following import follow, follow_async, read_value
+from ._following import follow, follow_async
+from ._health import DEFAULT_TTL
 from ._held import Lock
 from ._key_calls import KeyCalls
+from ._key_reader import LeaderReader, ValueReader
 from ._keys import Key, key_name
-from ._leader import Leader, read_leader
+from ._leader import Leader
 from ._listing import MembersReader, ValuesReader
 from ._mount import MountedDirectory
 from ._options import check_stop, checked_options
 from ._query import Query
+from ._registration import Registration
 from ._requests import LockRequest
 from ._status import Status
 from ._sublocks import DirectoryRequest
-from ._tasks import TaskMember
 
 _T = TypeVar("_T")
-
-_OUTAGE_ERRORS = (LostError, NotMountedError, DisconnectedError)
 
 
 class Locks(KeyCalls):
     """A directory with one lock per key. Threads, greenlets and tasks can share an instance.
 
-    The directory is created if it is missing. A key's file, and with it the value, is deleted with
-    its last lock, unless keep_values is true, or the directory already had other programs' files.
+    A key's file lasts as long as it has a lock or a value, and a leader's value ends with its term.
+    With keep_values, both stay, and a new key starts out valid.
 
-    The constructor fails unless lockfs is mounted there. If lazy is true, the first request makes
-    that check instead, so that a server can start while the daemon restarts.
+    The constructor creates the directory if it is missing, and fails unless lockfs is mounted
+    there. If lazy is true, the first request does that instead, so that a server can start while
+    the daemon restarts. Calls that only look create nothing.
     """
 
     def __init__(
@@ -62,8 +64,8 @@ class Locks(KeyCalls):
         timeout: float | None = None,
         ttl: float | None = None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
-        inherit: bool = True,
+        invalidate_on_error: bool = True,
+        inherit: Literal[False] | None = None,
         stop: threading.Event | None = None,
     ) -> DirectoryRequest:
         """Like lock, for the whole directory, with its keys and subdirectories.
@@ -71,16 +73,21 @@ class Locks(KeyCalls):
         An exclusive lock keeps everybody else from all keys, and a shared one keeps out writers.
         Work on a single key needs no lock on the directory.
 
-        The resulting DirectoryLock can itself lock the keys, from any thread or task. With
-        inherit=False, nothing else can. Otherwise, so can the caller and the asyncio tasks that it
-        starts, even if they later work for others, as the workers of a shared queue do.
+        The resulting DirectoryLock can itself lock the keys, from any thread or task. So can the
+        very thread or asyncio task that is inside the `with` block. Any other request waits. If it
+        evidently comes from the holder, it fails with DeadlockError, and so does a request for the
+        directory that waits for its own caller's key. inherit=False has no effect.
         """
+        if inherit:
+            raise TypeError(
+                "inherit=True is not supported; pass the directory's lock to your workers, as in "
+                "`with locks.lock_directory() as directory:`, and let them call directory.lock(key)"
+            )
         options = checked_options(
             shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
         )
         path = self._directory.prefix + DIRECTORY_LOCK
-        member = None if inherit else TaskMember(object())
-        return DirectoryRequest(Claim(self._directory, [path], options, member))
+        return DirectoryRequest(Claim(self._directory, [path], options))
 
     def locked(self, key: Key) -> bool:
         """Report whether anybody holds the key's lock. Use it for display, as it can be stale."""
@@ -116,56 +123,89 @@ class Locks(KeyCalls):
         in a partition or while the daemon is down, and the current value afterwards.
         """
         check_stop(stop)
-        return follow(self._directory, self._path_of(key), read_value, stop)
+        return follow(self._directory, self._path_of(key), ValueReader, stop)
 
     def awatch(self, key: Key) -> AsyncGenerator[bytes | None, None]:
         """Like watch, for `async for`."""
-        return follow_async(self._directory, self._path_of(key), read_value)
+        return follow_async(self._directory, self._path_of(key), ValueReader)
 
     def observe(
         self, key: Key, *, stop: threading.Event | None = None
     ) -> Generator[Leader | None, None, None]:
         """Like watch, for the key's leader. None means that there is none, or none is known."""
         check_stop(stop)
-        return follow(self._directory, self._path_of(key), read_leader, stop)
+        return follow(self._directory, self._path_of(key), LeaderReader, stop)
 
     def aobserve(self, key: Key) -> AsyncGenerator[Leader | None, None]:
         """Like observe, for `async for`."""
-        return follow_async(self._directory, self._path_of(key), read_leader)
+        return follow_async(self._directory, self._path_of(key), LeaderReader)
 
     def watch_all(
         self, *, stop: threading.Event | None = None
     ) -> Generator[dict[str, bytes] | None, None, None]:
-        """Like watch, for the values of all keys that have one. Each dict shows a single moment.
-
-        It neither creates nor sets up the directory, but the constructor does so unless lazy is
-        true. So pass lazy=True in a program that only follows.
-        """
+        """Like watch, for the values of all keys that have one. Each dict shows one moment."""
         check_stop(stop)
-        directory = self._directory.without_set_up()
-        return follow(directory, directory.prefix + DIRECTORY_LOCK, ValuesReader(), stop)
+        directory = self._directory
+        return follow(directory, directory.prefix + DIRECTORY_LOCK, ValuesReader, stop)
 
     def awatch_all(self) -> AsyncGenerator[dict[str, bytes] | None, None]:
         """Like watch_all, for `async for`."""
-        directory = self._directory.without_set_up()
-        return follow_async(directory, directory.prefix + DIRECTORY_LOCK, ValuesReader())
+        directory = self._directory
+        return follow_async(directory, directory.prefix + DIRECTORY_LOCK, ValuesReader)
 
     def observe_all(
         self, *, stop: threading.Event | None = None
     ) -> Generator[dict[str, Leader] | None, None, None]:
-        """Like watch_all, for the members: those who hold a key and have set its value.
+        """Like watch_all, for the members: those that register has listed.
 
-        To register a member, call lead with a key of its own. An outage ends every lock, so after
-        one, a missing member stays listed for one session TTL.
+        The holder of a key in "pw" or "ex" also counts once it has set its value. An outage ends
+        such a lock, so after one, a missing holder stays listed for one session TTL.
         """
         check_stop(stop)
-        directory = self._directory.without_set_up()
-        return follow(directory, directory.prefix + DIRECTORY_LOCK, MembersReader(), stop)
+        directory = self._directory
+        return follow(directory, directory.prefix + DIRECTORY_LOCK, MembersReader, stop)
 
     def aobserve_all(self) -> AsyncGenerator[dict[str, Leader] | None, None]:
         """Like observe_all, for `async for`."""
-        directory = self._directory.without_set_up()
-        return follow_async(directory, directory.prefix + DIRECTORY_LOCK, MembersReader())
+        directory = self._directory
+        return follow_async(directory, directory.prefix + DIRECTORY_LOCK, MembersReader)
+
+    def register(
+        self,
+        key: Key,
+        value: bytes,
+        *,
+        ttl: float | None = DEFAULT_TTL,
+        check: Callable[[], object] | None = None,
+    ) -> Registration:
+        """List a key as a member, with a value such as its address, until the result is closed.
+
+        This returns immediately, and registers in the background as soon as the daemon is up, the
+        check passes and the name is free. Each new reason for a failure is logged as a warning. The
+        member stays listed through a restart of its daemon, or an outage, of up to a minute. It
+        excludes locks on its own key, but not on its directory.
+
+        `check` is called on a thread of its own, four times per `ttl`, and at least once a second
+        while it fails. The member is listed only while it returns true. It also leaves the list if
+        the check hangs or the process is stopped for `ttl` seconds, unless that is None.
+        """
+        return Registration(self._directory, self._path_of(key), value, ttl, check, loop=None)
+
+    def aregister(
+        self,
+        key: Key,
+        value: bytes,
+        *,
+        ttl: float | None = DEFAULT_TTL,
+        check: Callable[[], object] | None = None,
+    ) -> Registration:
+        """Like register, for `async with`.
+
+        `check` is called on the running event loop, and its result is awaited if it can be. A check
+        that takes longer than `ttl` is canceled.
+        """
+        loop = asyncio.get_running_loop()
+        return Registration(self._directory, self._path_of(key), value, ttl, check, loop)
 
     @overload
     def lead(
@@ -175,7 +215,7 @@ class Locks(KeyCalls):
         *,
         ttl: float | None = None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
+        invalidate_on_error: bool = True,
     ) -> _T: ...
 
     @overload
@@ -187,7 +227,7 @@ class Locks(KeyCalls):
         ttl: float | None = None,
         stop: threading.Event | None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
+        invalidate_on_error: bool = True,
     ) -> _T | None: ...
 
     def lead(
@@ -198,13 +238,14 @@ class Locks(KeyCalls):
         ttl: float | None = None,
         stop: threading.Event | None = None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
+        invalidate_on_error: bool = True,
     ) -> _T | None:
         """Call work(lock) once this process is the leader, and return its result.
 
         work must return within 2 s when lock.lost is set, which also happens when the daemon begins
         to shut down. The process then campaigns again, also through a partition or a daemon
-        restart, and calls work again when it is elected.
+        restart, and calls work again when it is elected. A shortage of descriptors or memory does
+        not end the campaign either. Without keep_values, a value that work sets ends with its term.
 
         With a `ttl`, a leader that hangs is replaced: it loses the lock unless work calls
         lock.renew at least that often, and its successor then does not wait for it.
@@ -215,14 +256,15 @@ class Locks(KeyCalls):
         lock was really lost.
         """
         check_stop(stop)
+        _campaign.check_plain_function(work)
         while stop is None or not stop.is_set():
             lock = None
-            request = self._campaign(key, ttl, stop, detect_deadlocks, invalidate_on_error)
+            request = self._new_candidacy(key, ttl, stop, detect_deadlocks, invalidate_on_error)
             try:
                 with request as lock:
-                    return work(lock)
-            except (*_OUTAGE_ERRORS, StoppedError) as error:
-                if lock and not lock._claim.is_term_over():
+                    return _campaign.checked_result(work(lock))
+            except Exception as error:
+                if not _campaign.can_continue_after(error, lock):
                     raise
                 dead_mounts.note_failure(error)
             time.sleep(OUTAGE_PAUSE)
@@ -235,22 +277,25 @@ class Locks(KeyCalls):
         *,
         ttl: float | None = None,
         detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
+        invalidate_on_error: bool = True,
     ) -> _T:
         """Like lead, for a coroutine function, which is canceled when it must step down."""
+        _campaign.check_not_async_generator(work)
         while True:
             lock = None
-            request = self._campaign(key, ttl, None, detect_deadlocks, invalidate_on_error)
+            request = self._new_candidacy(key, ttl, None, detect_deadlocks, invalidate_on_error)
             try:
                 async with request as lock:
-                    return await work(lock)
-            except _OUTAGE_ERRORS as error:
-                if lock and not lock._claim.is_term_over():
+                    running = work(lock)
+                    _campaign.check_awaitable(running)
+                    return _campaign.checked_result(await running)
+            except Exception as error:
+                if not _campaign.can_continue_after(error, lock):
                     raise
                 dead_mounts.note_failure(error)
             await asyncio.sleep(OUTAGE_PAUSE)
 
-    def _campaign(
+    def _new_candidacy(
         self,
         key: Key,
         ttl: float | None,
@@ -277,7 +322,10 @@ class FakeLocks(Locks):
         self._directory = FakeDirectory(keep_values)
 
     def revoke(self, key: Key) -> None:
-        """Make the holders of a key lose their locks, as they would in a partition."""
+        """Make the holders of a key lose their locks, as they would in a partition.
+
+        A registered member leaves the list until its next renewal.
+        """
         self._directory.revoke(key_name(key))
 
     def revoke_directory(self) -> None:

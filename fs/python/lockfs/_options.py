@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import SupportsFloat
 
 from ._modes import MODES
-from ._tasks import InheritingMember
 
 _MAX_SECONDS = 10**8  # three years; a longer timeout or TTL counts as none
 
@@ -20,9 +19,9 @@ class Options:
     detect_deadlocks: bool = False
     invalidate_on_error: bool = False
     is_leader: bool = False
+    will_lose_ttl: bool = False  # The TTL is provisional; see _semaphore.py.
     stop: threading.Event | None = None  # see Locks.lock and Locks.lead
     task: int = 0  # set when the request starts; see _tasks.py
-    slot_member: InheritingMember | None = None  # set if the request is for a slot
 
 
 def checked_options(
@@ -41,7 +40,7 @@ def checked_options(
         if shared is not None and bool(shared) != (mode == "pr"):
             raise ValueError(f"mode={mode!r} contradicts shared={shared}; pass only one of them")
     options = Options(
-        mode, checked_timeout(timeout), _checked_ttl(ttl), detect_deadlocks, invalidate_on_error
+        mode, checked_timeout(timeout), checked_ttl(ttl), detect_deadlocks, invalidate_on_error
     )
     if stop is not None:
         check_stop(stop)
@@ -67,7 +66,7 @@ def checked_timeout(timeout: float | None) -> float | None:
 
 
 def checked_renewal(ttl: float) -> float:
-    return float(_checked_ttl(ttl) or _MAX_SECONDS)
+    return float(checked_ttl(ttl) or _MAX_SECONDS)
 
 
 def check_stop(stop: threading.Event | None) -> None:
@@ -75,7 +74,7 @@ def check_stop(stop: threading.Event | None) -> None:
         raise TypeError(f"stop must be None or a threading.Event, not {stop!r}")
 
 
-def _checked_ttl(ttl: float | None) -> float | None:
+def checked_ttl(ttl: float | None) -> float | None:
     if ttl is None:
         return None
     _check_is_number("ttl", ttl)

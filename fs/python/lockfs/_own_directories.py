@@ -23,7 +23,7 @@ _UNSEEN = (
 )
 
 
-@dataclass
+@dataclass(eq=False)
 class OwnDirectory:
     lock_path: str
     task: int
@@ -36,20 +36,38 @@ class OwnDirectory:
         return is_below and conflicts(self.mode, intent_of(mode))
 
 
-own_directories: dict[object, OwnDirectory] = {}  # by the file that holds the lock
+_by_task: dict[int, set[OwnDirectory]] = {}  # The scheduler's mutex guards it.
 if sys.platform == "linux":
-    os.register_at_fork(after_in_child=own_directories.clear)
+    os.register_at_fork(after_in_child=_by_task.clear)
 
 
-def check_nesting(path: str, options: Options, read_report: Callable[[str], Report]) -> None:
-    for directory in own_directories.copy().values():
-        if directory.task != options.task or not directory.conflicts_with(path, options.mode):
-            continue
-        if directory.is_unseen is None:
-            try:
-                holders = read_report(directory.lock_path).holders
-            except (OSError, LockError):
-                return  # The request itself deals with an outage.
-            directory.is_unseen = {holder.pid for holder in holders} == {0}
-        if directory.is_unseen:
-            raise LockError(f"{path}: {_UNSEEN}")
+def add_own_directory(lock_path: str, task: int, mode: str) -> OwnDirectory:
+    directory = OwnDirectory(lock_path, task, mode)
+    _by_task.setdefault(task, set()).add(directory)
+    return directory
+
+
+def remove_own_directory(directory: OwnDirectory) -> None:
+    _by_task[directory.task].remove(directory)
+    if not _by_task[directory.task]:
+        del _by_task[directory.task]
+
+
+def find_doubtful_directory(path: str, options: Options) -> OwnDirectory | None:
+    """Return a lock that a request must pass, unless it is known that the daemon lets it."""
+    for directory in _by_task.get(options.task, ()):
+        if directory.is_unseen is not False and directory.conflicts_with(path, options.mode):
+            return directory
+    return None
+
+
+def check_nesting(directory: OwnDirectory, path: str, read_report: Callable[[str], Report]) -> None:
+    """Raise if the request cannot pass that lock. This blocks."""
+    if directory.is_unseen is None:
+        try:
+            holders = read_report(directory.lock_path).holders
+        except (OSError, LockError):
+            return  # The request itself deals with an outage.
+        directory.is_unseen = {holder.pid for holder in holders} == {0}
+    if directory.is_unseen:
+        raise LockError(f"{path}: {_UNSEEN}")

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from ._claim import TRY_LOCK_LIMIT, pools
+from ._claim import TRY_LOCK_LIMIT
 from ._errors import DisconnectedError, translate
 from ._event import Event
+from ._scheduler import schedulers
 
 _T = TypeVar("_T")
 
@@ -20,7 +21,7 @@ class Query(Generic[_T]):
         self._path = path
         self.done = Event()
         self._error: BaseException | None = None
-        pools.get().requests.submit(self._run)
+        schedulers.get().pool.submit(self._run)
 
     def wait(self) -> _T:
         self.done.wait(TRY_LOCK_LIMIT)

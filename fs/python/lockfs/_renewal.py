@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from ._backend import File
 from ._claim import Claim
 from ._errors import LockError
 from ._event import Event
 from ._options import checked_renewal
+from ._scheduler import Reply
 
 
 class Renewal:
@@ -20,6 +23,7 @@ class Renewal:
         self._ttl = checked_renewal(claim.options.ttl if ttl is None else ttl)
         self._done = Event()
         self._error: Exception | None = None
+        self._reply: Reply[Any] | None = None
 
     def run(self) -> None:
         try:
@@ -39,10 +43,13 @@ class Renewal:
 
     def advance(self, file: File | None) -> bool:
         if file is not None:
-            if file.is_converting():
+            if self._reply is None and file.is_converting():
                 return False
             try:
-                file.restart_ttl(self._ttl)
+                self._reply = self._reply or file.restart_ttl(self._ttl)
+                if not self._reply.is_done:
+                    return False
+                self._reply.result()
             except Exception as error:
                 self._error = self._claim.explain_failure(file, error)
         self._done.set()

@@ -11,19 +11,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from ._attachments import settle_before_fork
 from ._blockers import Blockers
-from ._claim import Claim, patience
+from ._claim import CLEANUP_WAIT, Claim
 from ._errors import LockTimeoutError, StoppedError
 from ._event import Event, call_in_loop
 from ._held import Lock, LockSet
 from ._kills import TaskKills, is_kill
-from ._threads import new_mutex
+from ._threads import is_own_thread, new_mutex
 
 _Held = TypeVar("_Held")
-
-# How many seconds to wait for a cleanup whose result does not matter. It then continues in the
-# background, because the daemon may be frozen.
-_CLEANUP_WAIT = 1
 
 
 class _TrackedExit:
@@ -50,12 +47,23 @@ class _TrackedExit:
 
 
 class BaseRequest(ABC, Generic[_Held]):
+    _admits_its_block = False  # see _tasks.py
+
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
         self._used = new_mutex()
         self._was_acquired = False
         self._exits_by_thread: dict[int, weakref.ref[Any]] = {}
         self._statement_guard: weakref.ref[Any] | None = None
+
+    def __bool__(self) -> bool:
+        """Refuse `if locks.lock(key, timeout=0):`, which would go ahead without the lock."""
+        if not self._used.locked():
+            raise TypeError(
+                "a request takes no lock until it is entered, so it is neither true nor false; "
+                "write `with locks.lock(key, timeout=0):`, and catch lockfs.BusyError"
+            )
+        return True
 
     def acquire(self) -> _Held:
         """Wait for the lock, and hold it until release is called. It fails as `with` would."""
@@ -70,16 +78,7 @@ class BaseRequest(ABC, Generic[_Held]):
     async def aacquire(self) -> _Held:
         """Like acquire, for asyncio. Unlike in `async with`, a loss cancels nothing."""
         self._mark_used()
-        claim = self._claim
-        try:
-            claim.start(keeps_order=True)
-            await claim.answered.wait_async(patience(claim.options.timeout))
-            return self._accept_grant()
-        except BaseException as error:
-            self._end()
-            if isinstance(error, LockTimeoutError) and claim.answered.is_set():
-                await self._blockers().explain_async(error)
-            raise
+        return await self._take_async()
 
     async def arelease(self) -> None:
         """Like release, without blocking the event loop."""
@@ -90,7 +89,7 @@ class BaseRequest(ABC, Generic[_Held]):
     def __enter__(self) -> _Held:
         self._mark_used()
         self._guard_statement()
-        if self._statement_guard or sys.implementation.name != "cpython":
+        if self._admits_its_block:
             self._claim.member.enter_block(sys._getframe(1))
         return self._take()
 
@@ -102,9 +101,13 @@ class BaseRequest(ABC, Generic[_Held]):
         __exit__ = _TrackedExit(__exit__)
 
     async def __aenter__(self) -> _Held:
-        held = await self.aacquire()
+        self._mark_used()
+        if self._admits_its_block:
+            self._claim.member.enter_async_block()
+        held = await self._take_async()
         try:
-            self._kills = TaskKills()
+            # With invalidate_on_error, any exception marks the value.
+            self._kills = None if self._claim.options.invalidate_on_error else TaskKills()
             self._canceler = _BlockCanceler(self._claim.lost)
         except BaseException:
             self._end()
@@ -117,7 +120,8 @@ class BaseRequest(ABC, Generic[_Held]):
         if was_canceled_by_loss and isinstance(error, asyncio.CancelledError):
             error = None
         try:
-            self._note_end_of_work(has_failed, await self._kills.is_kill(error))
+            was_killed = self._kills is not None and await self._kills.is_kill(error)
+            self._note_end_of_work(has_failed, was_killed)
         except BaseException:  # The task was canceled again.
             self._end()
             raise
@@ -128,16 +132,38 @@ class BaseRequest(ABC, Generic[_Held]):
         is_waiting = True
         try:
             claim.start()
-            claim.answered.wait(patience(claim.options.timeout))
+            while (seconds := claim.next_deadlock_check()) is not None:
+                if claim.answered.wait(seconds):
+                    break
+                claim.member.raise_if_deadlocked()
+            claim.answered.wait(claim.patience_left())
             is_waiting = False
             return self._accept_grant()
         except BaseException as error:
             self._end()
             was_stopped = isinstance(error, StoppedError) and not claim.options.is_leader
             if is_waiting or was_stopped:
-                claim.closed.wait(_CLEANUP_WAIT)
+                claim.closed.wait(CLEANUP_WAIT)
             elif isinstance(error, LockTimeoutError) and claim.answered.is_set():
                 self._blockers().explain(error)
+            settle_before_fork()
+            raise
+
+    async def _take_async(self) -> _Held:
+        claim = self._claim
+        try:
+            claim.start()
+            while (seconds := claim.next_deadlock_check()) is not None:
+                if await claim.answered.wait_async(seconds):
+                    break
+                claim.member.raise_if_deadlocked()
+            await claim.answered.wait_async(claim.patience_left())
+            return self._accept_grant()
+        except BaseException as error:
+            self._end()
+            if isinstance(error, LockTimeoutError) and claim.answered.is_set():
+                await self._blockers().explain_async(error)
+            settle_before_fork()
             raise
 
     def _accept_grant(self) -> _Held:
@@ -161,16 +187,15 @@ class BaseRequest(ABC, Generic[_Held]):
     def _give_up(self, error: BaseException | None) -> None:
         self._note_end_of_work(error is not None, is_kill(error))
         self._end()
-        while not self._claim.closed.wait(_CLEANUP_WAIT):
-            if self._is_outcome_known():
-                break
+        if not is_own_thread():
+            self._claim.closed.wait()
+            settle_before_fork()
         self._raise_if_lost(error)
 
     async def _give_up_async(self, error: BaseException | None) -> None:
         self._end()
-        while not await self._claim.closed.wait_async(_CLEANUP_WAIT):
-            if self._is_outcome_known():
-                break
+        await self._claim.closed.wait_async()
+        settle_before_fork()
         self._raise_if_lost(error)
 
     @abstractmethod
@@ -194,9 +219,6 @@ class BaseRequest(ABC, Generic[_Held]):
     def _end(self) -> None:
         self._claim.end()
         self._statement_guard = None
-
-    def _is_outcome_known(self) -> bool:
-        return self._claim.is_released or self._claim.lost.is_set()
 
     def _raise_if_lost(self, error: BaseException | None) -> None:
         is_exiting = error is not None and not isinstance(error, Exception)  # Ctrl-C, for example

@@ -12,8 +12,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ._backend import DIRECTORY_LOCK
-from ._errors import LockError, unsupported
-from ._mount import MountedDirectory, existing_ancestor, make_directory
+from ._errors import LockError
+from ._mount import MountedDirectory, make_directory
+from ._options import Options
 from ._status import Status
 from ._threads import close_descriptor
 
@@ -41,8 +42,12 @@ class SlotDirectory(MountedDirectory):
     def __init__(self, path: str, count: int) -> None:
         super().__init__(path, keep_values=True)
         self.count = count
+        self.attachment_key = (path, "slots")
         self._granted_at: dict[int, float] = {}  # by slot
         self._reclaimed_slots: set[int] = set()
+
+    def creation_options(self, options: Options) -> str:
+        return ",create"
 
     def read_size(self) -> int:
         size = int(os.getxattr(self.path, "user.lockfs.slots"))
@@ -94,9 +99,13 @@ class SlotDirectory(MountedDirectory):
 
     def read_status(self) -> Status:
         queue = self.read_report(self.prefix + QUEUE)
+        try:
+            names = os.listdir(self.path)
+        except FileNotFoundError:
+            names = []
         holders = []
         searchers = len(queue.holders)  # The head waits for every slot, but counts once.
-        for slot in self._without_other_locks(_slots_among(os.listdir(self.path))):
+        for slot in self._without_other_locks(_slots_among(names)):
             report = self.read_report(f"{self.prefix}{slot}")
             holders += report.holders
             searchers = max(searchers, report.waiters)
@@ -108,7 +117,7 @@ class SlotDirectory(MountedDirectory):
         return [number for number in numbers if number <= highest]
 
     def _read_highest_slot(self) -> int | None:
-        """Return the highest number that a slot has ever had. A daemon before 0.12 cannot tell."""
+        """Return the highest number that a slot has ever had, if the daemon knows it."""
         try:
             text = os.getxattr(self.path, "user.lockfs.highest-slot")
         except OSError:
@@ -118,11 +127,7 @@ class SlotDirectory(MountedDirectory):
     def _has_running_holder(self, slot: int) -> bool:
         """An operator may have put a hold on a slot before removing it. That is no call."""
         report = self.read_report(f"{self.prefix}{slot}")
-        # A daemon of 0.10 does not mark holds. A command could be named "hold" too, so the job is
-        # ignored if the daemon is certain to be newer.
-        if report.has_hold or (report.has_hold_job and self._read_highest_slot() is None):
-            return False
-        return any(holder.mode == "ex" for holder in report.holders)
+        return not report.has_hold and any(holder.mode == "ex" for holder in report.holders)
 
     def _list_held_names(self) -> list[str]:
         path = os.path.realpath(self.path)
@@ -139,13 +144,11 @@ class SlotDirectory(MountedDirectory):
 
     def _is_set_up(self) -> bool:
         try:
-            os.stat(f"{self.path}/.lock@nl,notice")
             return self.read_size() > 0
         except OSError:
             return False
 
     def _set_up(self) -> None:
-        os.stat(f"{existing_ancestor(self.path)}/.lock@nl,notice")
         make_directory(self.path)
         alias = f"{self.path}/.lock@nl,async,slots={self.count}"
         try:
@@ -154,12 +157,10 @@ class SlotDirectory(MountedDirectory):
             if error.errno != errno.ERANGE:  # It has another number; see survey.
                 raise
 
-    def _explain(self, error: OSError) -> Exception:
-        if error.errno == errno.EINVAL:
-            return unsupported(self.path, "Slots")
+    def explain_setup_error(self, error: OSError) -> Exception:
         if error.errno == errno.EPERM:
             return LockError(f"{self.path}: only the directory's owner can give it slots; chown it")
-        return super()._explain(error)
+        return super().explain_setup_error(error)
 
 
 def _slots_among(names: Iterable[str]) -> list[int]:

@@ -16,7 +16,6 @@ from ._requests import BaseRequest
 from ._semaphore import MountedSemaphore
 from ._slot_directory import MAX_SLOTS
 from ._status import Status
-from ._tasks import InheritingMember
 
 
 class SlotLock(Lock):
@@ -70,13 +69,14 @@ class Slots:
         invalidate_on_error: bool = False,
         stop: threading.Event | None = None,
     ) -> SlotRequest:
-        """Like Locks.lock, for any slot. Waiters are served in the order of their arrival."""
+        """Like Locks.lock, for any slot. Waiters are served in the order of their arrival.
+
+        Unlike for a key, an exception marks the slot's value only with `invalidate_on_error`.
+        """
         options = checked_options(
             None, None, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
         )
-        member = InheritingMember()
-        options.slot_member = member
-        return SlotRequest(Claim(self._semaphore, [self._path], options, member))
+        return SlotRequest(Claim(self._semaphore, [self._path], options))
 
     def status(self) -> Status:
         """Like Locks.status, for all slots. The holders are in the order of their slots."""

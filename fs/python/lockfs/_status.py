@@ -38,7 +38,6 @@ class Report:
     has_file: bool = False
     is_valid: bool = True
     has_hold: bool = False  # a lock that no process is using
-    has_hold_job: bool = False  # a holder whose job is named "hold"
     is_stalled: bool = False  # a semaphore's queue, because of a silent host
     waiters: int = 0
     holders: list[Holder] = field(default_factory=list)
@@ -63,7 +62,6 @@ def parse_report(text: bytes) -> Report:
         elif kind == b"held":
             report.holders.append(_parse_holder(fields))
             report.has_hold |= fields.get("hold") == "1"
-            report.has_hold_job |= fields.get("job") == "hold"
             if fields.get("wrote") == "1":
                 report.writer = report.holders[-1]
         elif kind == b"stalled":

@@ -44,7 +44,7 @@ class EventStream:
     def close(self) -> None:
         self._missing_key.close()
         if self._fd is not None:
-            watcher.get().forget(self, self._fd)
+            watcher.get().forget(self._fd)
             open_files.close(self, self._fd)
             self._fd = None
 

@@ -28,7 +28,7 @@ class Sublocks(KeyCalls):
         self._parent = parent
 
     def _new_claim(self, paths: list[str], options: Options) -> Claim:
-        return Claim(self._directory, paths, options, _SublockMember(self._parent))
+        return Claim(self._directory, paths, options, TaskMember(self._parent))
 
 
 class DirectoryLock(Lock, Sublocks):
@@ -48,6 +48,8 @@ class DirectoryLock(Lock, Sublocks):
 class DirectoryRequest(LockRequest):
     """The result of Locks.lock_directory."""
 
+    _admits_its_block = True
+
     def _held(self) -> DirectoryLock:
         return DirectoryLock(self._claim)
 
@@ -60,13 +62,3 @@ class DirectoryRequest(LockRequest):
         def __enter__(self) -> DirectoryLock: ...
 
         async def __aenter__(self) -> DirectoryLock: ...
-
-
-class _SublockMember(TaskMember):
-    def __init__(self, parent: Claim) -> None:
-        super().__init__(parent.member.task)
-        self._parent = parent
-
-    def join(self) -> int:
-        self._parent.check_held()
-        return super().join()

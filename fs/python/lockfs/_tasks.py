@@ -1,200 +1,259 @@
 """Decides which task a request belongs to.
 
-The daemon lets one task lock both a directory and the keys below it, but makes different tasks
-exclude each other. A task is any object, and its number comes from its address.
+The daemon lets one task lock both a directory and what is below it, but makes different tasks
+exclude each other. It also goes by tasks to find deadlocks, and to let a holder nest a key while
+the directory is wanted. A task is any object, and its number comes from its address.
 
-Unless a request names its task (_sublocks.py), it inherits one from its caller: an asyncio task, or
-a thread or greenlet within one context. For as long as that caller has locks, code that runs in a
-copy of its context belongs to the task too.
+A lock on a directory starts a task. Its sublocks join that, and so do the requests that are made
+inside its `with` block. The other requests of a thread, a greenlet or an asyncio task share a task
+too. A request gets one of its own if it would otherwise pass a lock that does not admit it.
+
+A copy of a block's context admits nobody. It only shows that a request was started by that block,
+and so may be waiting for it in vain.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import inspect
+import itertools
 import sys
 import threading
 import weakref
+from collections.abc import Iterator
 from contextvars import ContextVar
 from types import FrameType
+from typing import TYPE_CHECKING, NamedTuple
+
+from ._backend import DIRECTORY_LOCK
+from ._errors import DeadlockError
+from ._modes import conflicts, intent_of
+
+if TYPE_CHECKING:
+    from ._claim import Claim
 
 _LARGEST_32_BIT_PRIME = 2**32 - 5
+_WRAPPERS = ("__enter__", "enter_context")  # They enter a block on behalf of their caller.
 
-# Free-threaded Python starts each thread with a copy of its starter's context.
-_THREADS_INHERIT_CONTEXT = bool(getattr(sys.flags, "thread_inherit_context", False))
+_BEHIND_DIRECTORY = (
+    "it waits for a directory that its own caller has locked; take it as a sublock, as in "
+    "`with locks.lock_directory() as directory, directory.lock(key):`, or with "
+    "`directory.within(subdirectory).lock(key)`"
+)
+_BEHIND_KEY = "it waits for a lock that its own caller holds; release that lock first"
 
-
-class TaskMember:
-    """The place of one request in a given task, which it passes on to nobody."""
-
-    def __init__(self, task: object) -> None:
-        self.task = task
-
-    def join(self) -> int:
-        """Return the task's number for the alias.
-
-        It comes from the task's address, which is reused once the task has ended. A counter would
-        make ever new aliases, and those take twice as long to open.
-        """
-        return id(self.task) % _LARGEST_32_BIT_PRIME + 1
-
-    def enter_block(self, frame: FrameType) -> None:
-        """Note that the request is that of a `with` statement in this frame."""
-
-    def leave(self) -> None:
-        """Any thread may call this, and more than once."""
+_serial_numbers = itertools.count()
+_directory_blocks: set[TaskMember] = set()  # the `with` statements of all threads
 
 
-class _ThreadTask:
-    """The task of a thread or a greenlet within one context.
+class _Place(NamedTuple):
+    location: str  # see LockSource
+    is_directory: bool  # It stands for the directory itself, and not for its keys.
+
+    def may_cover(self, other: _Place) -> bool:
+        """A key can be a subdirectory."""
+        if self.location == other.location:
+            return self.is_directory and not other.is_directory
+        return other.location.startswith(self.location)
+
+    def may_nest_with(self, other: _Place) -> bool:
+        return self.may_cover(other) or other.may_cover(self)
+
+
+class _Caller:
+    """A thread, a greenlet or an asyncio task within one context.
 
     The thread itself would not do. A server's pool lends it to one request after the other, each
     with a context of its own, and a lock can outlast such a loan.
     """
 
-    def __init__(self) -> None:
-        self.caller = weakref.ref(_current_caller())
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return _ThreadTask, ()  # See _Scope.
-
-
-class _OpenBlocks(threading.local):
-    def __init__(self) -> None:
-        self.tasks: dict[FrameType, object] = {}  # of this thread's `with` statements
+    def __init__(self, runner: object, origins: list[_Moment]) -> None:
+        self.runner = weakref.ref(runner)  # An asyncio task refers to its context, and so to us.
+        self.origins = origins  # at which other callers' contexts were copied to make this one
+        self.members: dict[_Place, set[TaskMember]] = {}  # Others only remove from the sets.
 
 
-_thread_task: ContextVar[_ThreadTask | None] = ContextVar("lockfs_task", default=None)
-_open_blocks = _OpenBlocks()
+class _Moment(NamedTuple):
+    """A caller, as of its latest request."""
 
-
-class _Scope:
-    """The requests that one caller has in progress, which all belong to the same task.
-
-    A worker has a scope of its own, so that its locks do not keep other workers in the task.
-    """
-
-    def __init__(self, caller: object, task: object) -> None:
-        self.caller_id = id(caller)
-        self.pid = os.getpid()
-        self.task = weakref.ref(task)  # An asyncio task refers to its context, and so to us.
-        self.members: set[TaskMember] = set()
-        self.is_new = True  # It has never had a member.
+    caller: _Caller
+    serial_number: int
 
     def __reduce__(self) -> tuple[object, ...]:
         """Let a program send its context variables to another process, where no lock is held."""
-        return _empty_scope, ()
+        return type(None), ()
 
 
-def _empty_scope() -> _Scope:
-    caller = _current_caller()
-    return _Scope(caller, caller)
+_latest_moment: ContextVar[_Moment | None] = ContextVar("lockfs_caller", default=None)
 
 
-_scopes: ContextVar[tuple[_Scope, ...]] = ContextVar("lockfs_scopes", default=())
+class TaskMember:
+    """The place of one request in a task. The parent is the directory lock of a sublock."""
 
+    def __init__(self, parent: Claim | None = None) -> None:
+        self.obstacles: list[TaskMember] = []  # its caller's locks that it may have to wait for
+        self._parent = parent
+        self._task: object = None
+        self._claim: Claim | None = None  # until it leaves
+        self._group: set[TaskMember] | None = None
 
-class InheritingMember(TaskMember):
-    """The place of one request in its caller's task.
-
-    One caller may create a request and another start it, as in asyncio.wait_for(r.aacquire(), 5).
-    Both then count as its holder.
-    """
-
-    def __init__(self) -> None:
-        caller = _current_caller()
-        self.task = _own_task(caller)
-        self._scopes = [self._find_scope(caller)]
-        self._visible_scopes: tuple[_Scope, ...] = ()  # in the context that starts the request
-        self._block: tuple[dict[FrameType, object], FrameType] | None = None
-
-    def join(self) -> int:
-        caller = _current_caller()
-        first = self._scopes[0]
-        is_same_context = _scopes.get() == (first,) and first.pid == os.getpid()
-        if not (first.caller_id == id(caller) and is_same_context and first.is_new):
-            self._scopes.append(self._find_scope(caller))
-        for scope in self._scopes:
-            scope.is_new = False
-            scope.members.add(self)
-        self._visible_scopes = _scopes.get()
-        return super().join()
-
-    def has_left(self) -> bool:
-        return self.task is None
-
-    def is_nested_in(self, other: InheritingMember) -> bool:
-        """Report whether this request comes from the other's caller, or from one of its workers."""
-        if self._scopes[0].caller_id == other._scopes[0].caller_id:
-            return True
-        return any(other in scope.members for scope in (*self._scopes, *self._visible_scopes))
+        # Only the lock of a directory has a block.
+        self._is_async_block = False
+        self._frames: list[FrameType] = []  # of its `with` statement, and of any that wrap that
 
     def enter_block(self, frame: FrameType) -> None:
-        tasks = _open_blocks.tasks
-        if frame not in tasks:
-            self._block = (tasks, frame)
-            tasks[frame] = self.task
+        """Note that the request is that of a `with` statement in this frame."""
+        self._frames = [frame]
+        while frame.f_back and _is_wrapper(frame):
+            frame = frame.f_back
+            self._frames.append(frame)
+
+    def enter_async_block(self) -> None:
+        self._is_async_block = True
+
+    def join(self, claim: Claim) -> int:
+        """Return the task's number for the daemon.
+
+        It comes from the task's address, which no other task has until this one has ended.
+        """
+        if self._parent:
+            self._parent.check_held()
+        is_directory = claim.current_path == claim.source.prefix + DIRECTORY_LOCK
+        self._place = _Place(claim.source.location, is_directory)
+        self._claim = claim
+        self._caller = _find_caller()
+        self._serial_number = next(_serial_numbers)
+
+        relatives = self._find_relatives(claim.options.detect_deadlocks)
+        self._task = self._parent.member._task if self._parent else self._choose_task(relatives)
+        self.obstacles = [other for other in relatives if other._task is not self._task]
+
+        self._group = self._caller.members.setdefault(self._place, set())
+        self._group.add(self)
+        if self._frames:
+            _directory_blocks.add(self)
+        _latest_moment.set(_Moment(self._caller, self._serial_number))
+        return id(self._task) % _LARGEST_32_BIT_PRIME + 1
 
     def leave(self) -> None:
-        for scope in self._scopes:
-            scope.members.discard(self)
-        if block := self._block:
-            tasks, frame = block
-            tasks.pop(frame, None)
-            self._block = None
-        self.task = None
+        """Any thread may call this, and more than once."""
+        self._claim = None
+        self._frames = []
+        self.obstacles = []
+        _directory_blocks.discard(self)
+        if self._group is not None:
+            self._group.discard(self)
 
-    def _find_scope(self, caller: object) -> _Scope:
-        """Return the caller's scope, and adopt the task that its context carries, if any."""
-        pid = os.getpid()
-        active = [scope for scope in _scopes.get() if scope.members and scope.pid == pid]
-        if active and active[-1].caller_id != id(caller) and _has_context_of_starter():
-            active = []
-        if active and (task := active[-1].task()) is not None:
-            self.task = task
-            if active[-1].caller_id == id(caller):
-                return active[-1]
-        scope = _Scope(caller, self.task)
-        _scopes.set((*active, scope))
-        return scope
+    def raise_if_deadlocked(self) -> None:
+        """Fail a request that has waited for long, if one of its obstacles is in the way."""
+        waiter = self._claim
+        for obstacle in self.obstacles:
+            holder = obstacle._claim
+            if not waiter or not holder or not obstacle._is_held():
+                continue
+            wanted_mode = waiter.options.mode
+            for grant in holder.grants.copy().values():
+                if obstacle._covers(self):
+                    is_blocked = conflicts(grant.mode, intent_of(wanted_mode))
+                elif self._covers(obstacle):
+                    is_blocked = conflicts(intent_of(grant.mode), wanted_mode)
+                else:
+                    is_blocked = conflicts(grant.mode, wanted_mode)
+                if is_blocked:
+                    advice = _BEHIND_DIRECTORY if obstacle._covers(self) else _BEHIND_KEY
+                    raise DeadlockError(f"{waiter.current_path}: {advice}")
+
+    def _choose_task(self, relatives: list[TaskMember]) -> object:
+        blocks = self._find_enclosing_blocks()
+        innermost = max(blocks, key=lambda block: block._serial_number, default=None)
+        if innermost is None:
+            if self._place.is_directory or any(each._task is self._caller for each in relatives):
+                return object()
+            return self._caller
+
+        admits_nobody = self._place.is_directory and not (self._frames or self._is_async_block)
+        if admits_nobody and not any(block._covers(self) for block in blocks):
+            return object()
+        for other in relatives:
+            if other._task is innermost._task and other not in blocks and other._covers(self):
+                return object()
+        return innermost._task
+
+    def _find_enclosing_blocks(self) -> list[TaskMember]:
+        """Return the locks on directories whose blocks the caller is inside."""
+        blocks = []
+        for place, group in self._caller.members.copy().items():
+            if place.is_directory:
+                blocks += [
+                    each
+                    for each in group.copy()
+                    if each._is_async_block or _is_running(each._frames)
+                ]
+        if _directory_blocks:  # The block's thread may run an event loop, or another context.
+            stack = set(_walk_stack())
+            blocks += [
+                each for each in _directory_blocks.copy() if stack.intersection(each._frames[:1])
+            ]
+        return [block for block in blocks if block._is_held()]
+
+    def _find_relatives(self, detects_deadlocks: bool) -> list[TaskMember]:
+        """Return the requests above and below this one that its caller may be responsible for."""
+        relatives = []
+        for place, group in self._caller.members.copy().items():
+            if not group:
+                self._caller.members.pop(place, None)
+            elif place.may_nest_with(self._place):
+                relatives += [other for other in group.copy() if self._is_nested_with(other)]
+
+        for starter, serial_number in self._caller.origins:
+            for place, group in starter.members.copy().items():
+                # The daemon cannot see that a block waits for its worker, which wants the same key.
+                may_be_same = detects_deadlocks and place == self._place
+                if may_be_same or place.may_nest_with(self._place):
+                    relatives += [
+                        other
+                        for other in group.copy()
+                        if other._serial_number <= serial_number
+                        and (self._is_nested_with(other) or self._shares_file_with(other))
+                    ]
+        return relatives
+
+    def _is_held(self) -> bool:
+        claim = self._claim
+        return claim is not None and bool(claim.grants) and not claim.lost.is_set()
+
+    def _is_nested_with(self, other: TaskMember) -> bool:
+        return other._covers(self) or self._covers(other)
+
+    def _covers(self, other: TaskMember) -> bool:
+        """Report whether this request is for a directory above what the other one is for."""
+        claim = self._claim
+        if claim is None or not self._place.may_cover(other._place):
+            return False
+        below = other._place.location.removeprefix(self._place.location)
+        subdirectory, _, _ = below.partition("/")
+        return self._place.is_directory or claim.source.prefix + subdirectory in claim.paths
+
+    def _shares_file_with(self, other: TaskMember) -> bool:
+        mine = self._claim
+        theirs = other._claim
+        if not mine or not theirs or self._place != other._place:
+            return False
+        return not mine.source.has_several_slots and not set(mine.paths).isdisjoint(theirs.paths)
 
 
-def _own_task(caller: object) -> object:
-    """Return the task of a caller whose context carries no lock."""
-    if asyncio.isfuture(caller):
-        return caller
-
-    # Whatever a `with` block calls works for it, even in another context.
-    if blocks := _open_blocks.tasks:
-        frame: FrameType | None = sys._getframe(1)
-        while frame:
-            if enclosing := blocks.get(frame):
-                return enclosing
-            frame = frame.f_back
-
-    task = _thread_task.get()
-    if task is None or task.caller() is not caller:
-        task = _ThreadTask()
-        _thread_task.set(task)
-    return task
+def _find_caller() -> _Caller:
+    runner = _current_runner()
+    moment = _latest_moment.get()
+    if moment is None:
+        return _Caller(runner, [])
+    if moment.caller.runner() is runner:
+        return moment.caller
+    origins = [*moment.caller.origins, moment]
+    return _Caller(runner, [each for each in origins if any(each.caller.members.copy().values())])
 
 
-_probe: ContextVar[bool] = ContextVar("lockfs_probe")
-
-
-def _has_context_of_starter() -> bool:
-    """Report whether the current context is the copy that this thread was given unasked."""
-    if not _THREADS_INHERIT_CONTEXT:
-        return False
-    # Python has no call that returns the current context, so see where a change shows up.
-    token = _probe.set(True)
-    try:
-        return _probe in (getattr(threading.current_thread(), "_context", None) or ())
-    finally:
-        _probe.reset(token)
-
-
-def _current_caller() -> object:
+def _current_runner() -> object:
     loop = asyncio._get_running_loop()  # Without a loop, the other functions raise, which is slow.
     if loop and (task := asyncio.current_task(loop)):
         return task
@@ -202,3 +261,21 @@ def _current_caller() -> object:
     if greenlet and hasattr(greenlet, "getcurrent"):
         return greenlet.getcurrent()
     return threading.current_thread()
+
+
+def _is_wrapper(frame: FrameType) -> bool:
+    """Recognize a context manager that is built on a request, as by contextlib."""
+    if frame.f_code.co_flags & inspect.CO_GENERATOR and frame.f_back:
+        frame = frame.f_back
+    return frame.f_code.co_name in _WRAPPERS
+
+
+def _is_running(frames: list[FrameType]) -> bool:
+    return bool(frames) and any(frame in frames for frame in _walk_stack())
+
+
+def _walk_stack() -> Iterator[FrameType]:
+    frame: FrameType | None = sys._getframe()
+    while frame:
+        yield frame
+        frame = frame.f_back

@@ -15,6 +15,7 @@ import threading
 import traceback
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 try:
@@ -23,6 +24,9 @@ except ImportError:  # PyPy
     from queue import Empty, SimpleQueue
 
 Job = Callable[[], None]
+
+O_PATH = getattr(os, "O_PATH", 0o10000000)  # PyPy lacks the name.
+_CLOCK_BOOTTIME = 7  # likewise
 
 
 def unpatched(module: str, name: str) -> Any:
@@ -38,16 +42,32 @@ def unpatched(module: str, name: str) -> Any:
 
 new_mutex: Callable[[], threading.Lock] = unpatched("_thread", "allocate_lock")
 sleep: Callable[[float], None] = unpatched("time", "sleep")
-monotonic: Callable[[], float] = unpatched("time", "monotonic")  # Tests often mock time.monotonic.
+# An application's tests may mock time.monotonic. The partial also hides this reference from
+# freezegun, which replaces the function in every module that has it.
+monotonic: Callable[[], float] = partial(unpatched("time", "monotonic"))
+# Leases use this clock, which keeps running while the machine is suspended.
+now = monotonic
+if sys.platform == "linux":
+    now = partial(unpatched("time", "clock_gettime"), _CLOCK_BOOTTIME)
 close_descriptor: Callable[[int], None] = unpatched("os", "close")
 read_descriptor: Callable[[int, int], bytes] = unpatched("os", "read")
+write_descriptor: Callable[[int, memoryview], int] = unpatched("os", "write")
+new_thread_local: Callable[[], threading.local] = unpatched("_thread", "_local")
 _start_new_thread = unpatched("_thread", "start_new_thread")
+
+_this_thread = new_thread_local()
+
+
+def is_own_thread() -> bool:
+    """The garbage collector can run an application's finalizers on the package's threads."""
+    return hasattr(_this_thread, "is_own")
 
 
 def start_thread(job: Job) -> None:
     """Run a job in a new thread, which does not keep the process alive."""
 
     def run() -> None:
+        _this_thread.is_own = True
         if sys.platform == "linux":
             # A signal that is delivered here would not interrupt the main thread's wait.
             signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
@@ -142,24 +162,6 @@ class Pool:
                 self._is_growing = False
 
 
-class Turns:
-    """Lets one thread at a time do an object's work, without making the others wait."""
-
-    def __init__(self) -> None:
-        self._mutex = new_mutex()
-        self._has_news = False
-
-    def run(self, job: Job) -> None:
-        """Run the job. If another thread is at it, that thread goes round once more instead."""
-        self._has_news = True
-        while self._has_news and self._mutex.acquire(False):
-            try:
-                self._has_news = False
-                job()
-            finally:
-                self._mutex.release()
-
-
 class Service(Protocol):
     def loops(self) -> list[Job]:
         """Return the functions that each need a thread."""
@@ -178,6 +180,8 @@ class PerProcess(Generic[_S]):
         self._create = create
         self._mutexes: dict[int, threading.Lock] = {}  # A child may inherit one that is held.
         self._running: tuple[int, _S] | None = None
+        # Freeing a parent's service would close descriptor numbers that a child may have reused.
+        self._services: list[_S] = []
 
     def get(self) -> _S:
         pid = os.getpid()
@@ -190,5 +194,6 @@ class PerProcess(Generic[_S]):
                 service = self._create()
                 for loop in service.loops():
                     start_thread(loop)
+                self._services.append(service)
                 self._running = (pid, service)
             return self._running[1]

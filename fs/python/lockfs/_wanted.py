@@ -5,7 +5,7 @@ from __future__ import annotations
 from ._backend import File
 from ._claim import Claim
 from ._errors import LostError
-from ._event import Event
+from ._event import HolderEvent
 
 
 class WantedWatch:
@@ -13,7 +13,7 @@ class WantedWatch:
 
     def __init__(self, claim: Claim, path: str) -> None:
         self.path = path
-        self.event = Event()
+        self.event = HolderEvent(claim.lost.holder_pid)
         self._claim = claim
         self._is_started = False
 
@@ -31,12 +31,8 @@ class WantedWatch:
     def advance(self, file: File | None) -> bool:
         if file is None:
             return True
-        try:
-            if not self.event.is_set() and file.is_wanted():
-                self.event.set()
-        except OSError as error:
-            self._claim.explain_failure(file, error)
-            self.event.set()  # We cannot tell, and yielding is safe.
+        if not self.event.is_set() and file.is_wanted():
+            self.event.set()
         return False
 
     def note_conversion(self, file: File) -> None:

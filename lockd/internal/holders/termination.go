@@ -1,6 +1,10 @@
 package holders
 
-import "time"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/roster"
+)
 
 // NoticeGrace is a special grace period. Its holder makes no promise to stop, and only wants to hear
 // of a revocation or a shutdown before the next holder starts.
@@ -10,6 +14,7 @@ const NoticeGrace = time.Microsecond
 // still be working, so the lock is not granted to anyone else until the termination is complete.
 type Termination struct {
 	id         uint64        // the holder's ID in the guard; 0 if it is not fenced
+	hold       *HoldRecord   // its record in the roster, if the default fence applies
 	grace      time.Duration // grace period that the holder declared, or 0
 	noticeTime time.Duration // how long to wait for a holder with NoticeGrace
 	path       string
@@ -32,7 +37,16 @@ func (r *Registry) NewTermination(ino, id uint64, grace time.Duration, freeLock 
 func (t *Termination) HolderID() uint64 { return t.id }
 
 // IsOnlyNotice reports whether the holder is neither killed nor expected to stop; see NoticeGrace.
-func (t *Termination) IsOnlyNotice() bool { return t.id == 0 && t.grace == NoticeGrace }
+func (t *Termination) IsOnlyNotice() bool {
+	return t.id == 0 && t.hold == nil && t.grace == NoticeGrace
+}
+
+// AwaitGuard makes the termination wait for the guard of the default fence, and take over the
+// record. It does nothing if the record is nil. Call it before Terminate.
+func (t *Termination) AwaitGuard(hold *HoldRecord) { t.hold = hold }
+
+// IsByDefault reports whether the termination waits only for the guard of the default fence.
+func (t *Termination) IsByDefault() bool { return t.hold != nil && t.grace <= NoticeGrace }
 
 // SetNoticeTime replaces Config.NoticeTime for this holder. Call it before Terminate.
 func (t *Termination) SetNoticeTime(d time.Duration) { t.noticeTime = d }
@@ -105,6 +119,14 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 	deadline, timeout := r.host.Now()+limit, time.NewTimer(limit)
 	defer timeout.Stop()
 
+	if t.hold != nil && !r.awaitDefaultGuard(t, timeout.C) {
+		r.cfg.Logger.Error(notExitedMessage, "path", t.path, "why", why)
+		return
+	}
+	if t.IsByDefault() {
+		return
+	}
+
 	var dead <-chan struct{} = t.closed
 	if t.id != 0 {
 		grace := time.NewTimer(min(t.grace, limit/2))
@@ -124,14 +146,18 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 		if t.IsOnlyNotice() {
 			return
 		}
-		r.cfg.Logger.Error("the previous holder of a lock has not exited within one session TTL; releasing the lock anyway",
-			"path", t.path, "why", why)
+		r.cfg.Logger.Error(notExitedMessage, "path", t.path, "why", why)
 	}
 }
+
+const notExitedMessage = "the previous holder of a lock has not exited within one session TTL; releasing the lock anyway"
 
 func (r *Registry) finish(t *Termination) {
 	r.lockAndUpdateTime()
 	defer r.host.Unlock()
+	if t.hold != nil {
+		roster.Remove(r.roster, t.hold)
+	}
 	t.freeLock()
 	close(t.finished)
 }

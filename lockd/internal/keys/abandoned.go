@@ -83,5 +83,5 @@ func isUnusedEphemeral(v *state.View, ino uint64) bool {
 		return false
 	}
 	n := v.Node(ino)
-	return n != nil && n.Generation == 0 && isEphemeralDir(v, n.Parent)
+	return n != nil && n.Generation == 0 && v.IsEphemeral(n)
 }

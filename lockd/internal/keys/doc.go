@@ -1,4 +1,4 @@
-// Package keys tracks keys: the files that lock requests create in an ephemeral directory.
+// Package keys tracks keys: the ephemeral files that lock requests create.
 // [Reservations] keeps a busy key from starving a distant host, and [Unlocked] finds the keys whose
 // lock was never granted.
 //

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 // keyFile is a state with one session, and one file in an ephemeral directory.
@@ -16,7 +17,7 @@ type keyFile struct {
 }
 
 func newKeyFile(t *testing.T) keyFile {
-	s := state.New()
+	s := statetest.New()
 	var session, seq uint64
 	apply := func(c *statepb.Command) {
 		c.Session, c.Seq = session, seq

@@ -12,7 +12,7 @@ import (
 // It must cover two round trips between the leader and the most distant host.
 const reservationTime = 2 * time.Second
 
-// Reservations lets a host catch up with a key: a name in an ephemeral directory.
+// Reservations lets a host catch up with a key: the name of an ephemeral file.
 //
 // A lock request refers to an inode, but each release deletes the key's file, and the next holder
 // creates a new one. If that happens faster than a host's round trip, every request of that host is
@@ -57,7 +57,7 @@ func (r *Reservations) HasMiss(dir uint64, name string) bool {
 
 // NoteMiss handles the NodeRemoved change of a file that has local requests.
 func (r *Reservations) NoteMiss(c *state.Change, v *state.View) {
-	if isEphemeralDir(v, c.Parent) {
+	if n, _ := v.DeletedNode(c.Ino); v.MayBeEphemeral(n) || isEphemeralDir(v, c.Parent) {
 		r.missed[keyName{c.Parent, c.Name}] = r.now() + int64(reservationTime)
 	}
 }
@@ -72,7 +72,7 @@ func (r *Reservations) NoteResult(c *state.Change, v *state.View) {
 	if n == nil {
 		n, _ = v.DeletedNode(c.Ino)
 	}
-	if n == nil || !isEphemeralDir(v, n.Parent) {
+	if !v.MayBeEphemeral(n) {
 		return
 	}
 

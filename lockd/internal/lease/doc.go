@@ -21,7 +21,9 @@
 //     knows of it. A deposed leader cannot commit, and so cannot extend a lease.
 //  3. The lease is shorter than the TTL by [Margin], which is 2.5%. The two clocks need not agree on
 //     the time, but the host's clock must run at least 97.5% as fast as the leader's. Without the
-//     margin, any host with a slower clock than the leader's could outlast its session.
+//     margin, any host with a slower clock than the leader's could outlast its session. A time
+//     daemon can slew a clock by more than that, so both sides measure the slew. A slow host shortens
+//     its lease ([Lease.AllowForSlowClock]), and a fast leader does not count the time that it gains.
 //  4. An expired lease is never revived, even if the session turns out to be alive. The host has
 //     already told its processes that their locks are lost, and the guard has killed the fenced
 //     holders.

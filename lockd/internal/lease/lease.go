@@ -95,6 +95,22 @@ func (l *Lease) Extend(r Renewal) bool {
 	return true
 }
 
+// AllowForSlowClock shortens the lease so that it lasts its usual real time on a clock that loses the
+// given fraction of it. It reports whether the end has moved. Only a renewal lengthens a lease again.
+func (l *Lease) AllowForSlowClock(slowness float64) bool {
+	if l.session == 0 || slowness <= 0 {
+		return false
+	}
+	end := l.start + int64(float64(Duration(time.Duration(l.ttl)))*(1-slowness))
+	if end >= l.end {
+		return false
+	}
+	l.end = end
+	l.jeopardyStart = min(l.jeopardyStart, end)
+	l.nextCheck = min(l.nextCheck, end)
+	return true
+}
+
 // NextCheck returns the time until which the lease keeps the status that it had when it was last
 // extended or checked. A request for a cached lock only has to compare the clock with it.
 func (l *Lease) NextCheck() int64 { return l.nextCheck }

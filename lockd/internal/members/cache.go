@@ -35,8 +35,7 @@ type Query struct {
 
 // Config configures a Cache. All fields are required.
 type Config struct {
-	// Ask returns one Writer for each file of the query. It returns errs.ErrOlderVersion if the host
-	// cannot answer such queries.
+	// Ask returns one Writer for each file of the query.
 	Ask     func(ctx context.Context, host string, q Query) ([]Writer, error)
 	Now     func() int64
 	Logger  *slog.Logger

@@ -10,6 +10,8 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -64,7 +66,7 @@ func (r *rig) ask(ctx context.Context, _ string, q Query) (writers []Writer, err
 // request returns a read as of the given log entry, by a host that has watched since the first one.
 func (r *rig) request(index uint64) Request {
 	s := state.New()
-	if _, err := s.Apply(index, state.EncodeEntry(nil)); err != nil {
+	if _, err := s.Apply(index, state.EncodeEntry([]*statepb.Command{statetest.RaiseLevel(state.NewestLevel)})); err != nil {
 		r.Error(err)
 	}
 	return Request{View: s.View(), Files: r.files, WatchedSince: 1}

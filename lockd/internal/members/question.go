@@ -2,12 +2,10 @@ package members
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/internal/errs"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -24,7 +22,6 @@ const (
 type hostRecord struct {
 	pending  *question // at most one is in flight, which concurrent reads share
 	isSilent bool      // a read has given up on it, and it has not answered since
-	isTooOld bool      // it cannot answer queries
 	askedAt  int64
 }
 
@@ -120,10 +117,8 @@ func (c *Cache) finishQuestion(q *question, writers []Writer, err error) {
 		}
 	}
 
-	isTooOld := errors.Is(err, errs.ErrOlderVersion)
-	if err == nil || isTooOld {
+	if err == nil {
 		q.host.isSilent = false
-		q.host.isTooOld = isTooOld
 	}
 	q.host.pending = nil
 	q.err = err

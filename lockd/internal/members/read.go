@@ -149,9 +149,6 @@ func (r *read) lastKnownWriter(file File, record *fileRecord) Writer {
 	if report == nil {
 		return Writer{}
 	}
-	if host := r.cache.hosts[file.Session]; host != nil && host.isTooOld {
-		return writerByClock(file.Node, report)
-	}
 
 	isSameLock := record.session == file.Session && record.writer.Token == report.Token && !record.hasEnded()
 	mayBeSuccessors := r.IsSync && record.generation < file.Node.Generation
@@ -171,15 +168,6 @@ func reportedWriter(v *state.View, file File) *state.Report {
 		}
 	}
 	return nil
-}
-
-// writerByClock compares wall clocks, which is all that there is for a host before version 0.11.
-func writerByClock(n *state.Node, report *state.Report) Writer {
-	w := Writer{Token: report.Token, PID: ProcessOf(report)}
-	if n.Mtime >= report.Since {
-		w.FirstCommit = n.Generation
-	}
-	return w
 }
 
 // ProcessOf returns the value of Writer.PID for a reported lock.

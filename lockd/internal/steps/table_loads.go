@@ -345,6 +345,8 @@ func (h *host) Parent(ino uint64) (uint64, bool) {
 
 func (h *host) Ephemeral(uint64) bool { return false }
 
+func (h *host) IsEphemeralFile(uint64) bool { return false }
+
 func (h *host) HasAskInUse() bool { return true }
 
 func (h *host) makeNode(dir uint64) uint64 {

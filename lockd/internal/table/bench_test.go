@@ -15,6 +15,7 @@ import (
 type fakeTree map[uint64]uint64
 
 func (s fakeTree) Parent(ino uint64) (uint64, bool) { p, ok := s[ino]; return p, ok }
+func (s fakeTree) IsEphemeralFile(uint64) bool      { return false }
 func (s fakeTree) Ephemeral(uint64) bool            { return false }
 func (s fakeTree) HasAskInUse() bool                { return true }
 

@@ -15,8 +15,10 @@ type Tree interface {
 	// if there is no such node.
 	Parent(ino uint64) (parent uint64, ok bool)
 	// Ephemeral reports whether ino is a directory whose files are deleted when their last lock is
-	// released.
+	// released, or a key file, which is deleted then unless it has a value.
 	Ephemeral(ino uint64) bool
+	// IsEphemeralFile reports whether the release of its last lock would delete the file ino.
+	IsEphemeralFile(ino uint64) bool
 	// HasAskInUse reports whether the cluster's format level supports the AskInUse command.
 	HasAskInUse() bool
 }

@@ -78,7 +78,7 @@
 // If more than Config.MaxIdle host locks are idle, the least recently used ones are released. A
 // host lock stops being cached once it has been recalled three times, each time after only one
 // local use. Caching resumes when this host reacquires the lock and no other host has held it in
-// between. Files in an ephemeral directory are not cached (but see Config.IsReserved), and neither
+// between. Ephemeral files are not cached (but see Config.IsReserved), and neither
 // is a file whose only use committed a value.
 //
 // A recall for an unlink in the posix mount view has a third possible response, because locks in
@@ -101,6 +101,8 @@
 //     task_locks.go and retreat_tasks.go.
 //   - A request for a directory that counts as a conversion only because of another task's key stays
 //     behind the other conversions; see borrowed_priority.go.
+//   - The holder of a directory goes ahead of the conversions that its lock blocks; see
+//     directory_holders.go.
 //
 // # Duties of the caller
 //

@@ -177,10 +177,11 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 			r.q.AddIntent(mode)
 			return true
 		}
-	} else if l.isConversion() {
-		if t.mustPassOtherTasksKey(l, r) {
-			req.Flags |= queue.HeadQue
-		}
+	}
+	if t.mustPassBlockedConversion(l, r) {
+		req.Flags |= queue.HeadQue
+	}
+	if r == l.resource && l.isConversion() {
 		out, _, grants := r.q.Convert(req)
 		t.noteGrants(r, grants)
 		return out == queue.Granted
@@ -227,11 +228,11 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 }
 
 // assignPlace records l's position in r's queue. Normally l goes last in its group, which is either
-// the conversions or the new requests. It goes first if it has the HeadQue flag, or is a conversion
-// whose lock blocks an earlier one.
+// the conversions or the new requests. It goes first if it has the HeadQue flag, or if its owner's
+// lock blocks an earlier conversion.
 func (t *Table) assignPlace(l *Lock, r *resource) {
 	t.lastPlace++
-	isFirst := (l.Flags&queue.HeadQue != 0 && r == l.resource) || t.mustPassOtherTasksKey(l, r)
+	isFirst := (l.Flags&queue.HeadQue != 0 && r == l.resource) || t.mustPassBlockedConversion(l, r)
 	if !isFirst && l.Flags&queue.QueCvt == 0 {
 		var grants []queue.Grant[*Lock]
 		grants, isFirst = r.q.Promote(l)

@@ -113,7 +113,7 @@ func (t *Table) retreatForRecall(r *resource, use, has queue.Mode) bool {
 	}
 	// The requests that have retreated are ahead of the former head, and will block it again. If its
 	// raise started over each time, two hosts could force each other to retreat forever. The gate
-	// prevents that too, but release 0.8 has none.
+	// prevents that too, but this guard does not depend on the other host.
 	if waiting && !head.Convert && !head.Intent && head.Holder.IsWaiting() {
 		head.Holder.waiting.futileRaiseAt = r
 	}

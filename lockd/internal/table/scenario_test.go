@@ -18,7 +18,7 @@ import (
 //
 // LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed. A fifth as many
 // more are about each of these: the tasks of one process, a task that widens its lock, a backup among
-// nested keys, a holder that waits for a backup, and a slot.
+// nested keys, a holder that waits for a backup, a backup that takes sublocks, and a slot.
 func TestScenarios(t *testing.T) {
 	count := numberFromEnv("LOCKFS_SCENARIOS", 1500)
 	t.Run("mixed", func(t *testing.T) { runScenarios(t, randomScenario, count) })
@@ -26,6 +26,7 @@ func TestScenarios(t *testing.T) {
 	t.Run("widening", func(t *testing.T) { runScenarios(t, randomWideningScenario, (count+4)/5) })
 	t.Run("backups", func(t *testing.T) { runScenarios(t, randomBackupScenario, (count+4)/5) })
 	t.Run("workers", func(t *testing.T) { runScenarios(t, randomWorkerScenario, (count+4)/5) })
+	t.Run("sublocks", func(t *testing.T) { runScenarios(t, randomSublockScenario, (count+4)/5) })
 	t.Run("slots", func(t *testing.T) { runScenarios(t, randomSlotScenario, (count+4)/5) })
 }
 
@@ -295,6 +296,53 @@ func randomWorkerScenario(seed uint64) *scenario {
 		p := program{host: rng.IntN(len(s.latency))}
 		for range 2 {
 			p.uses = append(p.uses, randomUse(pick(rng, 1, 5, 5, 6), pick(rng, queue.PR, queue.EX, queue.EX)))
+		}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// randomSublockScenario has one task hold a directory and take keys below it, in any modes. The other
+// tasks and processes take one lock at a time. Some read a key first, which nobody writes, so there is
+// no deadlock.
+func randomSublockScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 6))
+	const readOnlyKey = 6
+	keys := pick(rng, []int{5}, []int{3, 4, 5}, []int{3, 4, 5})
+	directories := pick(rng, []int{1}, []int{1}, []int{0, 1}, []int{1, 2})
+	directoryModes := pick(rng, []queue.Mode{queue.PR}, []queue.Mode{queue.PR, queue.PR, queue.EX})
+	s := &scenario{latency: make([]int64, 1+rng.IntN(3)), checksTables: rng.IntN(10) == 0}
+	for i := range s.latency {
+		s.latency[i] = pick(rng, ms, ms, 25*ms)
+	}
+	if rng.IntN(10) == 0 {
+		s.reloadEvery = 300 * ms
+	}
+	randomUse := func(nodes []int, modes ...queue.Mode) use {
+		return use{pause: rng.Int64N(400) * ms, node: pick(rng, nodes...), mode: pick(rng, modes...), hold: rng.Int64N(400) * ms}
+	}
+
+	holder := program{isTask: rng.IntN(10) > 0}
+	for range 2 {
+		directory := randomUse([]int{1}, directoryModes...)
+		directory.pause /= 4
+		directory.keeps = true
+		holder.uses = append(holder.uses, directory, randomUse(keys, queue.PR, queue.EX, queue.EX))
+	}
+	s.programs = append(s.programs, holder)
+	for range 2 + rng.IntN(6) {
+		p := program{isTask: rng.IntN(4) > 0, host: pick(rng, 0, rng.IntN(len(s.latency)))}
+		for range 2 {
+			if rng.IntN(3) == 0 {
+				p.uses = append(p.uses, randomUse(directories, directoryModes...))
+				continue
+			}
+			if rng.IntN(4) == 0 {
+				first := randomUse([]int{readOnlyKey}, queue.PR)
+				first.keeps = true
+				p.uses = append(p.uses, first)
+			}
+			p.uses = append(p.uses, randomUse(keys, queue.PR, queue.EX))
 		}
 		s.programs = append(s.programs, p)
 	}

@@ -13,11 +13,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 // TestScripts runs the golden scripts in testdata, with several hosts sharing one state. A lock is
 // named OWNER or OWNER.NAME; locks with the same OWNER belong to one process. Proposals are applied
 // by `run`, or immediately after `auto on`.
+//
+// A script runs at the newest format level. A script about an old rule begins with the command
+// `start-level N`, and its name begins with "level".
 func TestScripts(t *testing.T) { runScripts(t, false) }
 
 func TestScriptsWithProcessIndexes(t *testing.T) { runScripts(t, true) }
@@ -64,6 +68,7 @@ type world struct {
 	auto    bool
 	now     int64
 
+	startLevel  uint32
 	reservedIno uint64 // see Config.IsReserved
 }
 
@@ -87,7 +92,7 @@ type namedLock struct {
 func (n *namedLock) owner() string { o, _, _ := strings.Cut(n.name, "."); return o }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, state: state.New(), locks: map[string]*namedLock{}}
+	w := &world{t: t, state: state.New(), startLevel: state.NewestLevel, locks: map[string]*namedLock{}}
 	w.view = w.state.View()
 	return w
 }
@@ -99,6 +104,8 @@ func (w *world) Parent(ino uint64) (uint64, bool) {
 	}
 	return n.Parent, true
 }
+
+func (w *world) IsEphemeralFile(ino uint64) bool { return w.view.IsEphemeral(w.view.Node(ino)) }
 
 func (w *world) Ephemeral(ino uint64) bool {
 	n := w.view.Node(ino)
@@ -187,8 +194,12 @@ func (w *world) path(ino uint64) string {
 	return fmt.Sprintf("#%d", ino)
 }
 
-// apply applies one entry and passes its changes to all hosts.
+// apply applies one entry and passes its changes to all hosts. The first entry also raises the
+// format level.
 func (w *world) apply(cmds ...*statepb.Command) []state.Change {
+	if w.index == 0 {
+		cmds = slices.Insert(cmds, 0, statetest.RaiseLevel(w.startLevel))
+	}
 	w.index++
 	changes, err := w.state.Apply(w.index, state.EncodeEntry(cmds))
 	if err != nil {
@@ -400,7 +411,7 @@ func (w *world) runCommand(cmd string, args []string) {
 		cmds := h.queued
 		h.queued = nil
 		w.apply(cmds...)
-	case "mkdir", "touch", "touch-locked":
+	case "mkdir", "touch", "touch-locked", "touch-key":
 		w.make(args, cmd)
 	case "rm", "rmdir", "rm-posix":
 		w.remove(args, cmd)
@@ -419,8 +430,11 @@ func (w *world) runCommand(cmd string, args []string) {
 		w.reservedIno = w.ino(args[0])
 	case "lock", "lock-posix":
 		w.lock(args, cmd == "lock-posix")
-	case "level":
-		w.apply(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
+	case "start-level": // LEVEL
+		if w.index > 0 {
+			w.fatalf("start-level must be the first command")
+		}
+		w.parseNumber(args[0], &w.startLevel)
 	case "convert":
 		w.convert(args)
 	case "release":
@@ -576,7 +590,8 @@ func (w *world) make(args []string, cmd string) {
 	}
 	dir, name := split(args[0])
 	h.execute(&statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{
-		Parent: w.ino(dir), Name: []byte(name), Dir: cmd == "mkdir", Lock: cmd == "touch-locked",
+		Parent: w.ino(dir), Name: []byte(name), Dir: cmd == "mkdir", Lock: cmd == "touch-locked" || cmd == "touch-key",
+		KeyFile: cmd == "touch-key",
 	}}})
 }
 

@@ -77,27 +77,6 @@ func (t *Table) withdrawTaskExemptions(o *Lock) {
 	}
 }
 
-// mustPassOtherTasksKey reports whether l converts a lock on the directory r which blocks another
-// task's request among r's conversions. Behind that request, l would never be granted.
-//
-// The request counts as a conversion because its process has keys in r. queue.Queue.Promote takes
-// those for a sign of a deadlock, and leaves the order alone, although they may be l's own.
-func (t *Table) mustPassOtherTasksKey(l *Lock, r *resource) bool {
-	convertsDirectory := r == l.resource && l.isConversion() && r.firstChild != nil
-	if !convertsDirectory || l.Task == 0 || l.Flags&queue.QueCvt != 0 {
-		return false
-	}
-	for e := range r.q.WaitingEntries() {
-		if !e.Convert {
-			break
-		}
-		if e.Intent && !queue.Compatible(l.Mode, e.Wanted) && t.areDifferentTasks(l, e.Holder) {
-			return true
-		}
-	}
-	return false
-}
-
 // TaskLockCount returns how many of a process's locks below dir are held by one task. NL locks do
 // not count, because they block no request for dir.
 func (t *Table) TaskLockCount(own OwnLocks, task uint32, dir uint64) int {

@@ -14,8 +14,7 @@ type treeLinks struct {
 	nextSibling *resource
 	pins        uint32 // see Pin
 	adoptions   uint16 // in flight at or below this resource; see Adopt
-	// ephemeral is set for a directory whose files are deleted when their last lock is released.
-	// The host locks of such files are not cached.
+	// ephemeral is the result of Tree.Ephemeral. The host locks of ephemeral files are not cached.
 	ephemeral bool
 }
 

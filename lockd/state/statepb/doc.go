@@ -5,4 +5,4 @@
 // The Go API of this package has no compatibility promise.
 package statepb
 
-//go:generate protoc --go_out=. --go_opt=paths=source_relative state.proto session.proto persistent.proto report.proto watch.proto snapshot.proto
+//go:generate protoc --go_out=. --go_opt=paths=source_relative state.proto session.proto member.proto persistent.proto report.proto watch.proto snapshot.proto

@@ -639,9 +639,12 @@ type SavedNode struct {
 	Orphan        uint64                 `protobuf:"varint,13,opt,name=orphan,proto3" json:"orphan,omitempty"` // for an unlinked file, the first session that retains it
 	Value         []byte                 `protobuf:"bytes,14,opt,name=value,proto3" json:"value,omitempty"`
 	Xattrs        []*SavedXattr          `protobuf:"bytes,15,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
-	Keepers       []uint64               `protobuf:"varint,16,rep,packed,name=keepers,proto3" json:"keepers,omitempty"` // the other retaining sessions, strictly ascending; since level 2
-	Symlink       bool                   `protobuf:"varint,17,opt,name=symlink,proto3" json:"symlink,omitempty"`        // value is its target; from level 4 on
-	Links         [][]byte               `protobuf:"bytes,18,rep,name=links,proto3" json:"links,omitempty"`             // additional hard links; since level 4
+	Keepers       []uint64               `protobuf:"varint,16,rep,packed,name=keepers,proto3" json:"keepers,omitempty"`               // the other retaining sessions, strictly ascending; since level 2
+	Symlink       bool                   `protobuf:"varint,17,opt,name=symlink,proto3" json:"symlink,omitempty"`                      // value is its target; from level 4 on
+	Links         [][]byte               `protobuf:"bytes,18,rep,name=links,proto3" json:"links,omitempty"`                           // additional hard links; since level 4
+	KeyFile       bool                   `protobuf:"varint,19,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`       // since level 6
+	TermValue     bool                   `protobuf:"varint,20,opt,name=term_value,json=termValue,proto3" json:"term_value,omitempty"` // since level 6
+	Member        *SavedMember           `protobuf:"bytes,21,opt,name=member,proto3" json:"member,omitempty"`                         // since level 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -798,6 +801,27 @@ func (x *SavedNode) GetSymlink() bool {
 func (x *SavedNode) GetLinks() [][]byte {
 	if x != nil {
 		return x.Links
+	}
+	return nil
+}
+
+func (x *SavedNode) GetKeyFile() bool {
+	if x != nil {
+		return x.KeyFile
+	}
+	return false
+}
+
+func (x *SavedNode) GetTermValue() bool {
+	if x != nil {
+		return x.TermValue
+	}
+	return false
+}
+
+func (x *SavedNode) GetMember() *SavedMember {
+	if x != nil {
+		return x.Member
 	}
 	return nil
 }
@@ -1303,7 +1327,7 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x0flockfs.state.v1\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vstate.proto\"\xc4\x05\n" +
+	"\x0esnapshot.proto\x12\x0flockfs.state.v1\x1a\fmember.proto\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vstate.proto\"\xc4\x05\n" +
 	"\x06Record\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.lockfs.state.v1.HeaderH\x00R\x06header\x129\n" +
 	"\asession\x18\x02 \x01(\v2\x1d.lockfs.state.v1.SavedSessionH\x00R\asession\x120\n" +
@@ -1367,7 +1391,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\tend_stage\x18\x14 \x01(\rR\bendStage\x12\x1d\n" +
 	"\n" +
 	"end_reason\x18\x15 \x01(\rR\tendReason\x12\"\n" +
-	"\rend_next_node\x18\x16 \x01(\x04R\vendNextNode\"\xbc\x03\n" +
+	"\rend_next_node\x18\x16 \x01(\x04R\vendNextNode\"\xac\x04\n" +
 	"\tSavedNode\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -1389,7 +1413,11 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06xattrs\x18\x0f \x03(\v2\x1b.lockfs.state.v1.SavedXattrR\x06xattrs\x12\x18\n" +
 	"\akeepers\x18\x10 \x03(\x04R\akeepers\x12\x18\n" +
 	"\asymlink\x18\x11 \x01(\bR\asymlink\x12\x14\n" +
-	"\x05links\x18\x12 \x03(\fR\x05links\"\xb7\x01\n" +
+	"\x05links\x18\x12 \x03(\fR\x05links\x12\x19\n" +
+	"\bkey_file\x18\x13 \x01(\bR\akeyFile\x12\x1d\n" +
+	"\n" +
+	"term_value\x18\x14 \x01(\bR\ttermValue\x124\n" +
+	"\x06member\x18\x15 \x01(\v2\x1c.lockfs.state.v1.SavedMemberR\x06member\"\xb7\x01\n" +
 	"\tSavedLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1a\n" +
 	"\bwithheld\x18\x02 \x01(\bR\bwithheld\x120\n" +
@@ -1467,6 +1495,7 @@ var file_snapshot_proto_goTypes = []any{
 	(*SavedPersistentLock)(nil), // 15: lockfs.state.v1.SavedPersistentLock
 	(*SetLimits)(nil),           // 16: lockfs.state.v1.SetLimits
 	(*SavedXattr)(nil),          // 17: lockfs.state.v1.SavedXattr
+	(*SavedMember)(nil),         // 18: lockfs.state.v1.SavedMember
 }
 var file_snapshot_proto_depIdxs = []int32{
 	1,  // 0: lockfs.state.v1.Record.header:type_name -> lockfs.state.v1.Header
@@ -1483,15 +1512,16 @@ var file_snapshot_proto_depIdxs = []int32{
 	15, // 11: lockfs.state.v1.Record.persistent:type_name -> lockfs.state.v1.SavedPersistentLock
 	16, // 12: lockfs.state.v1.Header.limits:type_name -> lockfs.state.v1.SetLimits
 	17, // 13: lockfs.state.v1.SavedNode.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	5,  // 14: lockfs.state.v1.SavedLock.holds:type_name -> lockfs.state.v1.SavedHold
-	6,  // 15: lockfs.state.v1.SavedLock.waits:type_name -> lockfs.state.v1.SavedWait
-	8,  // 16: lockfs.state.v1.SavedRanges.held:type_name -> lockfs.state.v1.SavedRange
-	8,  // 17: lockfs.state.v1.SavedRanges.waits:type_name -> lockfs.state.v1.SavedRange
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	18, // 14: lockfs.state.v1.SavedNode.member:type_name -> lockfs.state.v1.SavedMember
+	5,  // 15: lockfs.state.v1.SavedLock.holds:type_name -> lockfs.state.v1.SavedHold
+	6,  // 16: lockfs.state.v1.SavedLock.waits:type_name -> lockfs.state.v1.SavedWait
+	8,  // 17: lockfs.state.v1.SavedRanges.held:type_name -> lockfs.state.v1.SavedRange
+	8,  // 18: lockfs.state.v1.SavedRanges.waits:type_name -> lockfs.state.v1.SavedRange
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1499,6 +1529,7 @@ func file_snapshot_proto_init() {
 	if File_snapshot_proto != nil {
 		return
 	}
+	file_member_proto_init()
 	file_persistent_proto_init()
 	file_report_proto_init()
 	file_session_proto_init()

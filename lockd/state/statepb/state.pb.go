@@ -134,6 +134,9 @@ type Command struct {
 	//	*Command_RevokeOrphanLock
 	//	*Command_RevokeKey
 	//	*Command_AdvanceClock
+	//	*Command_EndTerm
+	//	*Command_Register
+	//	*Command_Unregister
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -557,6 +560,33 @@ func (x *Command) GetAdvanceClock() *AdvanceClock {
 	return nil
 }
 
+func (x *Command) GetEndTerm() *EndTerm {
+	if x != nil {
+		if x, ok := x.Op.(*Command_EndTerm); ok {
+			return x.EndTerm
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRegister() *Register {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Register); ok {
+			return x.Register
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUnregister() *Unregister {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Unregister); ok {
+			return x.Unregister
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -723,6 +753,19 @@ type Command_AdvanceClock struct {
 	AdvanceClock *AdvanceClock `protobuf:"bytes,96,opt,name=advance_clock,json=advanceClock,proto3,oneof"`
 }
 
+type Command_EndTerm struct {
+	// From level 6 on:
+	EndTerm *EndTerm `protobuf:"bytes,100,opt,name=end_term,json=endTerm,proto3,oneof"`
+}
+
+type Command_Register struct {
+	Register *Register `protobuf:"bytes,101,opt,name=register,proto3,oneof"`
+}
+
+type Command_Unregister struct {
+	Unregister *Unregister `protobuf:"bytes,102,opt,name=unregister,proto3,oneof"`
+}
+
 func (*Command_Format) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
@@ -802,6 +845,12 @@ func (*Command_RevokeOrphanLock) isCommand_Op() {}
 func (*Command_RevokeKey) isCommand_Op() {}
 
 func (*Command_AdvanceClock) isCommand_Op() {}
+
+func (*Command_EndTerm) isCommand_Op() {}
+
+func (*Command_Register) isCommand_Op() {}
+
+func (*Command_Unregister) isCommand_Op() {}
 
 // Format sets the owner of the root directory. Only the first Format or OpenSession has that
 // effect.
@@ -1040,8 +1089,10 @@ type Make struct {
 	Uid           uint32                 `protobuf:"varint,5,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid           uint32                 `protobuf:"varint,6,opt,name=gid,proto3" json:"gid,omitempty"`
 	Lock          bool                   `protobuf:"varint,7,opt,name=lock,proto3" json:"lock,omitempty"`
-	Target        []byte                 `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"` // level 4; if not empty, the node is a symbolic link to it
-	Link          uint64                 `protobuf:"varint,9,opt,name=link,proto3" json:"link,omitempty"`    // level 4; if not 0, create a hard link to this file in the same directory
+	Target        []byte                 `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"`                          // level 4; if not empty, the node is a symbolic link to it
+	Link          uint64                 `protobuf:"varint,9,opt,name=link,proto3" json:"link,omitempty"`                             // level 4; if not 0, create a hard link to this file in the same directory
+	KeyFile       bool                   `protobuf:"varint,10,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`       // level 6; a new regular file is a key file, see key_file.go in package state
+	KeepsFile     bool                   `protobuf:"varint,11,opt,name=keeps_file,json=keepsFile,proto3" json:"keeps_file,omitempty"` // level 6; if the name is a key file's, that becomes an ordinary file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,6 +1188,20 @@ func (x *Make) GetLink() uint64 {
 		return x.Link
 	}
 	return 0
+}
+
+func (x *Make) GetKeyFile() bool {
+	if x != nil {
+		return x.KeyFile
+	}
+	return false
+}
+
+func (x *Make) GetKeepsFile() bool {
+	if x != nil {
+		return x.KeepsFile
+	}
+	return false
 }
 
 // Remove removes a file or an empty directory. In the lock and dlmfs mount views, no other session
@@ -2287,8 +2352,11 @@ type Commit struct {
 	//	*Commit_Write
 	//	*Commit_Truncate
 	//	*Commit_Append
-	Change        isCommit_Change `protobuf_oneof:"change"`
-	Mtime         *int64          `protobuf:"varint,8,opt,name=mtime,proto3,oneof" json:"mtime,omitempty"` // for a file whose time was set after it was written; absent: the command's time
+	Change isCommit_Change `protobuf_oneof:"change"`
+	Mtime  *int64          `protobuf:"varint,8,opt,name=mtime,proto3,oneof" json:"mtime,omitempty"` // for a file whose time was set after it was written; absent: the command's time
+	// Since level 6; see key_file.go in package state.
+	OfKey         bool `protobuf:"varint,9,opt,name=of_key,json=ofKey,proto3" json:"of_key,omitempty"`     // in an ephemeral directory, the file is a key file from now on; otherwise it is not
+	OfTerm        bool `protobuf:"varint,10,opt,name=of_term,json=ofTerm,proto3" json:"of_term,omitempty"` // the value is a term value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2392,6 +2460,20 @@ func (x *Commit) GetMtime() int64 {
 		return *x.Mtime
 	}
 	return 0
+}
+
+func (x *Commit) GetOfKey() bool {
+	if x != nil {
+		return x.OfKey
+	}
+	return false
+}
+
+func (x *Commit) GetOfTerm() bool {
+	if x != nil {
+		return x.OfTerm
+	}
+	return false
 }
 
 type isCommit_Change interface {
@@ -2666,6 +2748,51 @@ func (x *Invalidate) GetIno() uint64 {
 	return 0
 }
 
+// EndTerm erases the value if it is a term value. The session must hold PW or EX.
+type EndTerm struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndTerm) Reset() {
+	*x = EndTerm{}
+	mi := &file_state_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndTerm) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndTerm) ProtoMessage() {}
+
+func (x *EndTerm) ProtoReflect() protoreflect.Message {
+	mi := &file_state_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndTerm.ProtoReflect.Descriptor instead.
+func (*EndTerm) Descriptor() ([]byte, []int) {
+	return file_state_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *EndTerm) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
 // RangeLock acquires a byte-range lock, as in fcntl(2). Its owner is the pair (session, owner).
 type RangeLock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2688,7 +2815,7 @@ type RangeLock struct {
 
 func (x *RangeLock) Reset() {
 	*x = RangeLock{}
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2827,7 @@ func (x *RangeLock) String() string {
 func (*RangeLock) ProtoMessage() {}
 
 func (x *RangeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2840,7 @@ func (x *RangeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLock.ProtoReflect.Descriptor instead.
 func (*RangeLock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{27}
+	return file_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RangeLock) GetIno() uint64 {
@@ -2816,7 +2943,7 @@ type RangeUnlock struct {
 
 func (x *RangeUnlock) Reset() {
 	*x = RangeUnlock{}
-	mi := &file_state_proto_msgTypes[28]
+	mi := &file_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2828,7 +2955,7 @@ func (x *RangeUnlock) String() string {
 func (*RangeUnlock) ProtoMessage() {}
 
 func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[28]
+	mi := &file_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2841,7 +2968,7 @@ func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeUnlock.ProtoReflect.Descriptor instead.
 func (*RangeUnlock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{28}
+	return file_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RangeUnlock) GetIno() uint64 {
@@ -2897,7 +3024,7 @@ type RangeCancel struct {
 
 func (x *RangeCancel) Reset() {
 	*x = RangeCancel{}
-	mi := &file_state_proto_msgTypes[29]
+	mi := &file_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +3036,7 @@ func (x *RangeCancel) String() string {
 func (*RangeCancel) ProtoMessage() {}
 
 func (x *RangeCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[29]
+	mi := &file_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3049,7 @@ func (x *RangeCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeCancel.ProtoReflect.Descriptor instead.
 func (*RangeCancel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{29}
+	return file_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RangeCancel) GetId() uint64 {
@@ -2950,7 +3077,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_state_proto_msgTypes[30]
+	mi := &file_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2962,7 +3089,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[30]
+	mi := &file_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2975,7 +3102,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{30}
+	return file_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -2989,10 +3116,10 @@ var File_state_proto protoreflect.FileDescriptor
 
 const file_state_proto_rawDesc = "" +
 	"\n" +
-	"\vstate.proto\x12\x0flockfs.state.v1\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
+	"\vstate.proto\x12\x0flockfs.state.v1\x1a\fmember.proto\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x124\n" +
-	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\xd8\x12\n" +
+	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\x87\x14\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12 \n" +
@@ -3048,7 +3175,12 @@ const file_state_proto_rawDesc = "" +
 	"\x12revoke_orphan_lock\x18^ \x01(\v2!.lockfs.state.v1.RevokeOrphanLockH\x00R\x10revokeOrphanLock\x12;\n" +
 	"\n" +
 	"revoke_key\x18_ \x01(\v2\x1a.lockfs.state.v1.RevokeKeyH\x00R\trevokeKey\x12D\n" +
-	"\radvance_clock\x18` \x01(\v2\x1d.lockfs.state.v1.AdvanceClockH\x00R\fadvanceClockB\x04\n" +
+	"\radvance_clock\x18` \x01(\v2\x1d.lockfs.state.v1.AdvanceClockH\x00R\fadvanceClock\x125\n" +
+	"\bend_term\x18d \x01(\v2\x18.lockfs.state.v1.EndTermH\x00R\aendTerm\x127\n" +
+	"\bregister\x18e \x01(\v2\x19.lockfs.state.v1.RegisterH\x00R\bregister\x12=\n" +
+	"\n" +
+	"unregister\x18f \x01(\v2\x1b.lockfs.state.v1.UnregisterH\x00R\n" +
+	"unregisterB\x04\n" +
 	"\x02op\",\n" +
 	"\x06Format\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
@@ -3071,7 +3203,7 @@ const file_state_proto_rawDesc = "" +
 	"\n" +
 	"user_nodes\x18\v \x01(\x04R\tuserNodes\x12\x1d\n" +
 	"\n" +
-	"user_bytes\x18\f \x01(\x04R\tuserBytes\"\xbc\x01\n" +
+	"user_bytes\x18\f \x01(\x04R\tuserBytes\"\xf6\x01\n" +
 	"\x04Make\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
@@ -3081,7 +3213,11 @@ const file_state_proto_rawDesc = "" +
 	"\x03gid\x18\x06 \x01(\rR\x03gid\x12\x12\n" +
 	"\x04lock\x18\a \x01(\bR\x04lock\x12\x16\n" +
 	"\x06target\x18\b \x01(\fR\x06target\x12\x12\n" +
-	"\x04link\x18\t \x01(\x04R\x04link\"\x82\x01\n" +
+	"\x04link\x18\t \x01(\x04R\x04link\x12\x19\n" +
+	"\bkey_file\x18\n" +
+	" \x01(\bR\akeyFile\x12\x1d\n" +
+	"\n" +
+	"keeps_file\x18\v \x01(\bR\tkeepsFile\"\x82\x01\n" +
 	"\x06Remove\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
@@ -3174,7 +3310,7 @@ const file_state_proto_rawDesc = "" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\">\n" +
 	"\fSetRemovable\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1c\n" +
-	"\tremovable\x18\x02 \x01(\bR\tremovable\"\x88\x02\n" +
+	"\tremovable\x18\x02 \x01(\bR\tremovable\"\xb8\x02\n" +
 	"\x06Commit\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12'\n" +
 	"\x0fbase_generation\x18\x02 \x01(\x04R\x0ebaseGeneration\x12\x14\n" +
@@ -3183,7 +3319,10 @@ const file_state_proto_rawDesc = "" +
 	"\x05write\x18\x05 \x01(\v2\x16.lockfs.state.v1.WriteH\x00R\x05write\x12\x1c\n" +
 	"\btruncate\x18\x06 \x01(\x04H\x00R\btruncate\x12\x18\n" +
 	"\x06append\x18\a \x01(\fH\x00R\x06append\x12\x19\n" +
-	"\x05mtime\x18\b \x01(\x03H\x01R\x05mtime\x88\x01\x01B\b\n" +
+	"\x05mtime\x18\b \x01(\x03H\x01R\x05mtime\x88\x01\x01\x12\x15\n" +
+	"\x06of_key\x18\t \x01(\bR\x05ofKey\x12\x17\n" +
+	"\aof_term\x18\n" +
+	" \x01(\bR\x06ofTermB\b\n" +
 	"\x06changeB\b\n" +
 	"\x06_mtime\"5\n" +
 	"\x05Write\x12\x16\n" +
@@ -3207,6 +3346,8 @@ const file_state_proto_rawDesc = "" +
 	"\x06_value\"\x1e\n" +
 	"\n" +
 	"Invalidate\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x04R\x03ino\"\x1b\n" +
+	"\aEndTerm\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\"\xfe\x01\n" +
 	"\tRangeLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x14\n" +
@@ -3250,7 +3391,7 @@ func file_state_proto_rawDescGZIP() []byte {
 	return file_state_proto_rawDescData
 }
 
-var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_state_proto_goTypes = []any{
 	(*Batch)(nil),            // 0: lockfs.state.v1.Batch
 	(*Command)(nil),          // 1: lockfs.state.v1.Command
@@ -3279,33 +3420,36 @@ var file_state_proto_goTypes = []any{
 	(*Update)(nil),           // 24: lockfs.state.v1.Update
 	(*FileUpdate)(nil),       // 25: lockfs.state.v1.FileUpdate
 	(*Invalidate)(nil),       // 26: lockfs.state.v1.Invalidate
-	(*RangeLock)(nil),        // 27: lockfs.state.v1.RangeLock
-	(*RangeUnlock)(nil),      // 28: lockfs.state.v1.RangeUnlock
-	(*RangeCancel)(nil),      // 29: lockfs.state.v1.RangeCancel
-	(*RaiseLevel)(nil),       // 30: lockfs.state.v1.RaiseLevel
-	(*OpenSession)(nil),      // 31: lockfs.state.v1.OpenSession
-	(*EndSession)(nil),       // 32: lockfs.state.v1.EndSession
-	(*Renew)(nil),            // 33: lockfs.state.v1.Renew
-	(*SetHost)(nil),          // 34: lockfs.state.v1.SetHost
-	(*RemoveHost)(nil),       // 35: lockfs.state.v1.RemoveHost
-	(*Report)(nil),           // 36: lockfs.state.v1.Report
-	(*Confirm)(nil),          // 37: lockfs.state.v1.Confirm
-	(*Watch)(nil),            // 38: lockfs.state.v1.Watch
-	(*Tell)(nil),             // 39: lockfs.state.v1.Tell
-	(*Persist)(nil),          // 40: lockfs.state.v1.Persist
-	(*EndPersistence)(nil),   // 41: lockfs.state.v1.EndPersistence
-	(*LeaveLock)(nil),        // 42: lockfs.state.v1.LeaveLock
-	(*Adopt)(nil),            // 43: lockfs.state.v1.Adopt
-	(*RevokeOrphanLock)(nil), // 44: lockfs.state.v1.RevokeOrphanLock
-	(*RevokeKey)(nil),        // 45: lockfs.state.v1.RevokeKey
-	(*AdvanceClock)(nil),     // 46: lockfs.state.v1.AdvanceClock
+	(*EndTerm)(nil),          // 27: lockfs.state.v1.EndTerm
+	(*RangeLock)(nil),        // 28: lockfs.state.v1.RangeLock
+	(*RangeUnlock)(nil),      // 29: lockfs.state.v1.RangeUnlock
+	(*RangeCancel)(nil),      // 30: lockfs.state.v1.RangeCancel
+	(*RaiseLevel)(nil),       // 31: lockfs.state.v1.RaiseLevel
+	(*OpenSession)(nil),      // 32: lockfs.state.v1.OpenSession
+	(*EndSession)(nil),       // 33: lockfs.state.v1.EndSession
+	(*Renew)(nil),            // 34: lockfs.state.v1.Renew
+	(*SetHost)(nil),          // 35: lockfs.state.v1.SetHost
+	(*RemoveHost)(nil),       // 36: lockfs.state.v1.RemoveHost
+	(*Report)(nil),           // 37: lockfs.state.v1.Report
+	(*Confirm)(nil),          // 38: lockfs.state.v1.Confirm
+	(*Watch)(nil),            // 39: lockfs.state.v1.Watch
+	(*Tell)(nil),             // 40: lockfs.state.v1.Tell
+	(*Persist)(nil),          // 41: lockfs.state.v1.Persist
+	(*EndPersistence)(nil),   // 42: lockfs.state.v1.EndPersistence
+	(*LeaveLock)(nil),        // 43: lockfs.state.v1.LeaveLock
+	(*Adopt)(nil),            // 44: lockfs.state.v1.Adopt
+	(*RevokeOrphanLock)(nil), // 45: lockfs.state.v1.RevokeOrphanLock
+	(*RevokeKey)(nil),        // 46: lockfs.state.v1.RevokeKey
+	(*AdvanceClock)(nil),     // 47: lockfs.state.v1.AdvanceClock
+	(*Register)(nil),         // 48: lockfs.state.v1.Register
+	(*Unregister)(nil),       // 49: lockfs.state.v1.Unregister
 }
 var file_state_proto_depIdxs = []int32{
 	1,  // 0: lockfs.state.v1.Batch.commands:type_name -> lockfs.state.v1.Command
 	2,  // 1: lockfs.state.v1.Command.format:type_name -> lockfs.state.v1.Format
-	31, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
-	32, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
-	33, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
+	32, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
+	33, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
+	34, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
 	3,  // 5: lockfs.state.v1.Command.barrier:type_name -> lockfs.state.v1.Barrier
 	4,  // 6: lockfs.state.v1.Command.set_limits:type_name -> lockfs.state.v1.SetLimits
 	5,  // 7: lockfs.state.v1.Command.make:type_name -> lockfs.state.v1.Make
@@ -3325,33 +3469,36 @@ var file_state_proto_depIdxs = []int32{
 	22, // 21: lockfs.state.v1.Command.commit:type_name -> lockfs.state.v1.Commit
 	26, // 22: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
 	24, // 23: lockfs.state.v1.Command.update:type_name -> lockfs.state.v1.Update
-	27, // 24: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
-	28, // 25: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
-	29, // 26: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
-	34, // 27: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
-	35, // 28: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
-	30, // 29: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
-	36, // 30: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
-	37, // 31: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
-	38, // 32: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
-	39, // 33: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
-	40, // 34: lockfs.state.v1.Command.persist:type_name -> lockfs.state.v1.Persist
-	41, // 35: lockfs.state.v1.Command.end_persistence:type_name -> lockfs.state.v1.EndPersistence
-	42, // 36: lockfs.state.v1.Command.leave_lock:type_name -> lockfs.state.v1.LeaveLock
-	43, // 37: lockfs.state.v1.Command.adopt:type_name -> lockfs.state.v1.Adopt
-	44, // 38: lockfs.state.v1.Command.revoke_orphan_lock:type_name -> lockfs.state.v1.RevokeOrphanLock
-	45, // 39: lockfs.state.v1.Command.revoke_key:type_name -> lockfs.state.v1.RevokeKey
-	46, // 40: lockfs.state.v1.Command.advance_clock:type_name -> lockfs.state.v1.AdvanceClock
-	13, // 41: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
-	14, // 42: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	16, // 43: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
-	23, // 44: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
-	25, // 45: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	28, // 24: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
+	29, // 25: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
+	30, // 26: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
+	35, // 27: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
+	36, // 28: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
+	31, // 29: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
+	37, // 30: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
+	38, // 31: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
+	39, // 32: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
+	40, // 33: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
+	41, // 34: lockfs.state.v1.Command.persist:type_name -> lockfs.state.v1.Persist
+	42, // 35: lockfs.state.v1.Command.end_persistence:type_name -> lockfs.state.v1.EndPersistence
+	43, // 36: lockfs.state.v1.Command.leave_lock:type_name -> lockfs.state.v1.LeaveLock
+	44, // 37: lockfs.state.v1.Command.adopt:type_name -> lockfs.state.v1.Adopt
+	45, // 38: lockfs.state.v1.Command.revoke_orphan_lock:type_name -> lockfs.state.v1.RevokeOrphanLock
+	46, // 39: lockfs.state.v1.Command.revoke_key:type_name -> lockfs.state.v1.RevokeKey
+	47, // 40: lockfs.state.v1.Command.advance_clock:type_name -> lockfs.state.v1.AdvanceClock
+	27, // 41: lockfs.state.v1.Command.end_term:type_name -> lockfs.state.v1.EndTerm
+	48, // 42: lockfs.state.v1.Command.register:type_name -> lockfs.state.v1.Register
+	49, // 43: lockfs.state.v1.Command.unregister:type_name -> lockfs.state.v1.Unregister
+	13, // 44: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
+	14, // 45: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
+	16, // 46: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
+	23, // 47: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
+	25, // 48: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
+	49, // [49:49] is the sub-list for method output_type
+	49, // [49:49] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_state_proto_init() }
@@ -3359,6 +3506,7 @@ func file_state_proto_init() {
 	if File_state_proto != nil {
 		return
 	}
+	file_member_proto_init()
 	file_persistent_proto_init()
 	file_report_proto_init()
 	file_session_proto_init()
@@ -3404,6 +3552,9 @@ func file_state_proto_init() {
 		(*Command_RevokeOrphanLock)(nil),
 		(*Command_RevokeKey)(nil),
 		(*Command_AdvanceClock)(nil),
+		(*Command_EndTerm)(nil),
+		(*Command_Register)(nil),
+		(*Command_Unregister)(nil),
 	}
 	file_state_proto_msgTypes[8].OneofWrappers = []any{}
 	file_state_proto_msgTypes[22].OneofWrappers = []any{
@@ -3419,7 +3570,7 @@ func file_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_proto_rawDesc), len(file_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -82,7 +82,7 @@ func (c *cluster) startDaemon(host int) (cmd *exec.Cmd) {
 			args = append(args, "--join", c.network+".1")
 		}
 		cmd = exec.Command(c.program, append(args, c.path(host))...)
-		cmd.Env = append(os.Environ(), gcSetting)
+		cmd.Env = append(os.Environ(), gcSetting, "LOCKFS_PROTECT_MOUNT_POINT=false")
 		return startUntilReady(cmd)
 	})
 	return cmd

@@ -17,6 +17,7 @@ cd "$(dirname "$0")/../../.." || exit 1
 bin=${LOCKFS_BIN:-build/lockfs} hosts=${HOSTS:-60} files=${FILES:-1000000} waiters=${WAITERS:-10000} samples=${SAMPLES:-15 30 60} net=${NET:-127.88.0}
 [ "$(id -u)" = 0 ] && [ -e /dev/fuse ] || { echo "needs root and /dev/fuse" >&2; exit 1; }
 bin=$(realpath "$bin") dir=$(mktemp -d)
+export LOCKFS_PROTECT_MOUNT_POINT=false # so that the directory can be removed
 declare -A pid
 wrong=0
 

@@ -35,6 +35,11 @@ func lockfsService(binary string, t topology) *service {
 	}
 
 	s.start = func(s *service, dir string) error {
+		// An immutable directory could not be cleaned up. Earlier releases would refuse the flag.
+		if err := os.Setenv("LOCKFS_PROTECT_MOUNT_POINT", "false"); err != nil {
+			return err
+		}
+
 		hosts := t.voters + t.relayed
 		ports, err := reservePorts(2 * hosts)
 		if err != nil {

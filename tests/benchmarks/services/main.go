@@ -39,7 +39,7 @@ type options struct {
 const allParts = "loopback,packages,members,trips,network,network-packages"
 
 // allWorkloads ends with W5, because the servers that it restarts are not warmed up again.
-const allWorkloads = "W2,W1,W3,W6,W7,W8,W9,flock,kept,sure,mixed,W4,W5"
+const allWorkloads = "W2,W1,W3,W6,W7,W8,W9,flock,kept,sure,open,mixed,W4,W5"
 
 func main() {
 	log.SetFlags(log.Ltime)
@@ -310,7 +310,7 @@ func (s *service) unsupportedReason(w load.Workload, clients int) (reason string
 		return reason, true
 	}
 	isLockfs := s.Kind == ownService || s.Kind == baselineKind
-	if isLinearizable := w.Name == "sure" || w.LinearizableReaders > 0; isLinearizable && !isLockfs && s.Name != "etcd txn" {
+	if isLinearizable := w.Name == "sure" || w.Name == "open" || w.LinearizableReaders > 0; isLinearizable && !isLockfs && s.Name != "etcd txn" {
 		return "linearizable reads are compared with etcd", true
 	}
 	if w.Files && s.dial != nil {

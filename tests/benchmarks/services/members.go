@@ -224,15 +224,22 @@ func openRegistry(address, group string) (registry, error) {
 
 type lockfsRegistry struct{ locks *client.Locks }
 
-func (r lockfsRegistry) register(ctx context.Context, name string) (leave func() error, err error) {
-	l, err := r.locks.Lock(ctx, name, client.LockOptions{})
+func (r lockfsRegistry) register(_ context.Context, name string) (leave func() error, err error) {
+	results := make(chan error, 1)
+	var once sync.Once
+	notify := func(err error) { once.Do(func() { results <- err }) }
+	registration, err := r.locks.Register(name, []byte(memberAddress), client.RegisterOptions{Notify: notify})
 	if err != nil {
 		return nil, err
 	}
-	if err := l.SetValue([]byte(memberAddress)); err != nil {
-		return nil, errors.Join(err, l.Unlock())
+	if err := <-results; err != nil {
+		registration.Close()
+		return nil, err
 	}
-	return l.Unlock, nil
+	return func() error {
+		registration.Close()
+		return nil
+	}, nil
 }
 
 func (r lockfsRegistry) follow(ctx context.Context, report func(members int)) error {

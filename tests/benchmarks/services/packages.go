@@ -11,19 +11,24 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
 
 // A packageClient is a program that locks keys in a loop. Its arguments are
 //
-//	ADDRESS KEY TASKS SECONDS
+//	ADDRESS KEY TASKS SECONDS RATE HOLD
 //
 // For lockfs, the address is a directory.
 //
 // It prints "ready" and waits for a line of input. Each of its tasks then locks KEY, or a new key
 // every time if KEY is empty. After SECONDS, it prints how many locks they took. It exits only at the
 // end of its input, because an interpreter's exit would take the CPU from those that are still timed.
+//
+// Each lock is held for HOLD seconds. Unless RATE is 0, the tasks make that many requests per second
+// together, at random times, and the count is followed by each request's wait in microseconds. A wait
+// starts when the request was due, if its task was still busy then.
 type packageClient struct {
 	name    string
 	service *service
@@ -34,16 +39,19 @@ type packageWorkload struct {
 	name             string
 	key              string
 	processes, tasks int
+	rate             int // requests per second; 0 means as fast as possible
+	hold             time.Duration
 }
 
 var newKeyWorkloads = []packageWorkload{
 	{name: "new keys, one at a time", processes: 1, tasks: 1},
 	{name: "new keys, 32 at a time", processes: 1, tasks: 32},
+	{name: "new keys, 256 at a time", processes: 1, tasks: 256},
 }
 
 var packageWorkloads = slices.Concat(newKeyWorkloads, []packageWorkload{
 	{name: "one key among 24 processes", key: "hot", processes: 24, tasks: 1},
-	{name: "100 slots, each held for 0.1 s", key: semaphoreKey, processes: 3, tasks: 48},
+	{name: "100 slots, each held for 0.1 s", key: semaphoreKey, processes: 3, tasks: 48, hold: 100 * time.Millisecond},
 })
 
 // semaphoreKey makes the Python client take a slot of a semaphore instead of a key.
@@ -127,6 +135,11 @@ func (o options) measurePackages(ctx context.Context, t topology, workloads []pa
 		if err != nil {
 			return err
 		}
+		arrivals, err := o.measureArrivalTable(ctx, clients)
+		if err != nil {
+			return err
+		}
+		text += "\n" + arrivals
 		fmt.Print(text)
 		return os.WriteFile(filepath.Join(o.out, "packages.md"), []byte(text), 0o644)
 	})
@@ -138,13 +151,14 @@ func (o options) measurePackageTable(ctx context.Context, clients []packageClien
 	cells := make([]string, len(clients))
 	for _, w := range workloads {
 		text += " " + w.name + " |"
-		rates, err := o.measureRates(ctx, w, clients)
+		rounds, err := o.measureRounds(ctx, w, clients)
 		if err != nil {
 			return "", err
 		}
 
 		var ownRate float64
-		for i, rate := range rates {
+		for i := range clients {
+			rate := sampleOfRounds(rounds[i], func(r clientRound) float64 { return r.rate })
 			switch {
 			case len(rate) == 0:
 				cells[i] += " |"
@@ -164,9 +178,23 @@ func (o options) measurePackageTable(ctx context.Context, clients []packageClien
 	return text, nil
 }
 
-// measureRates returns each client's locks per second. Every round starts with a different client.
-func (o options) measureRates(ctx context.Context, w packageWorkload, clients []packageClient) ([]sample, error) {
-	rounds := make([]sample, len(clients))
+// A clientRound is the result of one round of one client.
+type clientRound struct {
+	rate       float64   // locks per second
+	cpuPerLock float64   // in nanoseconds, of the client and the servers together
+	waits      []float64 // in nanoseconds, sorted; only for a workload with a rate
+}
+
+func sampleOfRounds(rounds []clientRound, figure func(clientRound) float64) (s sample) {
+	for _, r := range rounds {
+		s = append(s, figure(r))
+	}
+	return s
+}
+
+// measureRounds returns the rounds of each client. Every round starts with a different client.
+func (o options) measureRounds(ctx context.Context, w packageWorkload, clients []packageClient) ([][]clientRound, error) {
+	rounds := make([][]clientRound, len(clients))
 	for round := range max(o.rounds, 1) {
 		for turn := range clients {
 			i := (turn + round) % len(clients)
@@ -176,11 +204,11 @@ func (o options) measureRates(ctx context.Context, w packageWorkload, clients []
 			if err := waitUntilIdle(ctx, o.idle); err != nil {
 				return nil, err
 			}
-			rate, err := o.measureClient(ctx, w, clients[i])
+			result, err := o.measureClient(ctx, w, clients[i])
 			if err != nil {
 				return nil, fmt.Errorf("%s, %s: %w", clients[i].name, w.name, err)
 			}
-			rounds[i] = append(rounds[i], rate)
+			rounds[i] = append(rounds[i], result)
 		}
 	}
 	return rounds, nil
@@ -188,7 +216,7 @@ func (o options) measureRates(ctx context.Context, w packageWorkload, clients []
 
 // measureClient runs one round. The processes are spread over the hosts, beginning with the second,
 // which is normally a follower.
-func (o options) measureClient(ctx context.Context, w packageWorkload, c packageClient) (rate float64, err error) {
+func (o options) measureClient(ctx context.Context, w packageWorkload, c packageClient) (_ clientRound, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.duration+5*time.Minute)
 	defer cancel()
 	var inputs []io.WriteCloser
@@ -209,43 +237,81 @@ func (o options) measureClient(ctx context.Context, w packageWorkload, c package
 			address = filepath.Join(strings.TrimPrefix(address, "open:"), "keys")
 		}
 		p := exec.CommandContext(ctx, c.command[0], c.command[1:]...)
-		p.Args = append(p.Args, address, w.key, fmt.Sprint(w.tasks), fmt.Sprint(o.duration.Seconds()))
+		p.Args = append(p.Args, address, w.key, fmt.Sprint(w.tasks), fmt.Sprint(o.duration.Seconds()), fmt.Sprint(w.rate), fmt.Sprint(w.hold.Seconds()))
 		p.Env = append(os.Environ(), "PYTHONPATH="+filepath.Join(o.checkout, "fs/python"), "NODE_PATH="+filepath.Join(o.bin, "node_modules"))
 		p.Stderr = os.Stderr
 		input, err := p.StdinPipe()
 		if err != nil {
-			return 0, err
+			return clientRound{}, err
 		}
 		inputs = append(inputs, input)
 		pipe, err := p.StdoutPipe()
 		if err != nil {
-			return 0, err
+			return clientRound{}, err
 		}
 		if err := p.Start(); err != nil {
-			return 0, err
+			return clientRound{}, err
 		}
 		processes = append(processes, p)
 
 		output := bufio.NewReader(pipe)
 		if _, err := output.ReadString('\n'); err != nil {
-			return 0, fmt.Errorf("wait until the client is ready: %w", err)
+			return clientRound{}, fmt.Errorf("wait until the client is ready: %w", err)
 		}
 		outputs = append(outputs, output)
 	}
 
+	measured := slices.Clone(processes)
+	for _, s := range c.service.servers {
+		measured = append(measured, s.cmd)
+	}
+	return timeClients(inputs, outputs, measured)
+}
+
+// timeClients starts clients that are ready, and reads their results.
+func timeClients(inputs []io.WriteCloser, outputs []*bufio.Reader, measured []*exec.Cmd) (r clientRound, _ error) {
+	cpuBefore, err := readCPUTime(measured)
+	if err != nil {
+		return r, err
+	}
 	began := time.Now()
 	for _, input := range inputs {
 		if _, err := fmt.Fprintln(input); err != nil {
-			return 0, fmt.Errorf("start the client: %w", err)
+			return r, fmt.Errorf("start the client: %w", err)
 		}
 	}
-	total := 0
+
+	total := 0.0
 	for _, output := range outputs {
-		var locks int
-		if _, err := fmt.Fscanln(output, &locks); err != nil {
-			return 0, fmt.Errorf("read the client's result: %w", err)
+		numbers, err := readNumbers(output)
+		if err != nil {
+			return r, fmt.Errorf("read the client's result: %w", err)
 		}
-		total += locks
+		total += numbers[0]
+		for _, wait := range numbers[1:] {
+			r.waits = append(r.waits, wait*float64(time.Microsecond))
+		}
 	}
-	return float64(total) / time.Since(began).Seconds(), nil
+	r.rate = total / time.Since(began).Seconds()
+	slices.Sort(r.waits)
+
+	cpuAfter, err := readCPUTime(measured)
+	r.cpuPerLock = float64(cpuAfter-cpuBefore) / total
+	return r, err
+}
+
+// readNumbers reads a line of at least one number.
+func readNumbers(output *bufio.Reader) (numbers []float64, _ error) {
+	line, err := output.ReadString('\n')
+	if err != nil {
+		return nil, err
+	}
+	for word := range strings.SplitSeq(strings.TrimSpace(line), " ") {
+		number, err := strconv.ParseFloat(word, 64)
+		if err != nil {
+			return nil, err
+		}
+		numbers = append(numbers, number)
+	}
+	return numbers, nil
 }

@@ -85,6 +85,8 @@ var rows = []row{
 	{"kept", 64, "reads/s", perSecond, formatNumber, false, nil},
 	{"sure", 1, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 1, false}}},
 	{"sure", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 2, false}}},
+	{"open", 1, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 2, false}}},
+	{"open", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 2, false}}},
 	{"mixed", 1, "pairs/s", perSecond, formatNumber, false, nil},
 	{"mixed", 64, "pairs/s", perSecond, formatNumber, false, nil},
 	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{

@@ -21,14 +21,14 @@ var examples = [][]step{
 		// But it passes one that its own lock blocks.
 		{Actor: 1, Op: "cancel"}, convertStep(1, "a", "ex"), convertStep(2, "a", "pw"), {Actor: 3, Op: "leave"},
 	},
-	{ // The holder of a key passes a request for the directory that is waiting for it.
-		lockStep(1, "a", "ex"), lockStep(2, directoryName, "ex"), lockStep(1, directoryName, "pr"),
+	{ // A key does not get its holder the directory.
+		lockStep(1, "a", "ex"), lockStep(1, directoryName, "pr"),
 	},
 	{ // A conversion of the directory waits for an earlier request for a key.
 		lockStep(1, directoryName, "cr"), lockStep(2, "a", "ex"), lockStep(3, "a", "ex"),
 		convertStep(1, directoryName, "ex"), {Actor: 2, Op: "leave"},
 	},
-	{ // An ephemeral directory keeps its own mark.
+	{ // The directory keeps its own mark.
 		lockStep(1, directoryName, "ex"), {Actor: 1, Op: "revoke", Name: directoryName}, lockStep(2, directoryName, "ex"),
 	},
 	{ // A cycle can lead through a set.
@@ -64,7 +64,7 @@ var examples = [][]step{
 		lockStep(3, "b", "pr"), {Actor: 3, Op: "revoke", Name: "b"}, {Actor: 3, Op: "set", Name: "b"},
 	},
 	{ // A renewal keeps the lock wanted, and still marks unfinished work.
-		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", TTL: longTTL, Invalidate: true}, lockStep(2, "a", "ex"),
+		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", TTL: longTTL}, setStep(1, "a", "1"), lockStep(2, "a", "ex"),
 		{Actor: 1, Op: "renew", Name: "a"}, {Actor: 1, Op: "renew", Name: "a", TTL: 1}, {Actor: 1, Op: "renew", Name: "a"},
 	},
 	{ // A watch outlasts the one whose stream it shares.
@@ -75,10 +75,6 @@ var examples = [][]step{
 		lockStep(1, "a", "nl"), lockStep(2, "a", "cw"), convertStep(1, "a", "pw"), lockStep(3, directoryName, "pr"),
 	},
 	nestedKeyBehindABackup,
-	{ // A writer gets the directory before a backup that waits for it, although a third task is reading.
-		lockStep(1, "a", "ex"), lockStep(3, "b", "pr"), lockStep(2, directoryName, "pr"),
-		lockStep(1, directoryName, "ex"), {Actor: 3, Op: "leave"},
-	},
 	{ // An observer does not show a new leader with its predecessor's value.
 		{Actor: 3, Op: "observe", Name: "a"}, lockStep(1, "a", "ex"), {Actor: 1, Op: "set", Name: "a", Value: "1"},
 		lockStep(2, "a", "ex"), {Actor: 1, Op: "leave"},
@@ -136,18 +132,73 @@ var examples = [][]step{
 	{ // A conversion from CR reads the value that a writer has set in the meantime.
 		lockStep(1, "a", "cr"), lockStep(2, "a", "pw"), setStep(2, "a", "1"), {Actor: 2, Op: "leave"}, convertStep(1, "a", "pr"),
 	},
+	{ // A value outlives its lock. An empty one clears the mark, but takes the file with it.
+		lockStep(1, "a", "ex"), setStep(1, "a", "1"), {Actor: 1, Op: "leave"},
+		lockStep(2, "a", "ex"), setStep(2, "a", ""), lockStep(3, "a", "ex"), {Actor: 2, Op: "leave"}, {Actor: 3, Op: "leave"},
+		lockStep(4, "a", "pr"),
+	},
+	{ // An error marks a value unless its holder has opted out, and only a new value clears the mark.
+		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", KeepValid: true}, setStep(1, "a", "1"), {Actor: 1, Op: "fail"},
+		lockStep(1, "a", "ex"), {Actor: 1, Op: "fail"}, lockStep(2, "a", "ex"), {Actor: 2, Op: "leave"},
+		lockStep(3, "a", "ex"), setStep(3, "a", "2"), {Actor: 3, Op: "leave"}, lockStep(4, "a", "pr"),
+	},
+	{ // A reader that found a mark does not bring it back when it converts and leaves.
+		lockStep(1, "a", "cr"), lockStep(2, "a", "pw"), setStep(2, "a", "1"), {Actor: 2, Op: "leave"},
+		convertStep(1, "a", "ex"), {Actor: 1, Op: "leave"}, lockStep(3, "a", "pr"),
+	},
+	{ // A term erases only a value that it has written, and the successor finds a mark.
+		lockStep(1, "a", "ex"), setStep(1, "a", "1"), {Actor: 1, Op: "leave"},
+		{Actor: 2, Op: "lead", Name: "a"}, {Actor: 3, Op: "lead", Name: "a"}, {Actor: 2, Op: "resign"},
+		setStep(3, "a", "2"), lockStep(4, "a", "ex"), {Actor: 3, Op: "leave"},
+	},
+	{ // A term's value goes with a conversion below PW, and with a revocation.
+		{Actor: 2, Op: "watch", Name: "a"}, {Actor: 1, Op: "lead", Name: "a"}, setStep(1, "a", "1"),
+		convertStep(1, "a", "pw"), convertStep(1, "a", "pr"), convertStep(1, "a", "ex"), setStep(1, "a", "2"),
+		{Actor: 2, Op: "revoke", Name: "a"},
+	},
+	{ // The directory admits a sublock. Only Python and Go also admit its own block's keys.
+		{Actor: 1, Op: "lockDirectory", Mode: "ex", Explicit: true}, {Actor: 2, Op: "lock", Name: "a", Mode: "ex", Try: true},
+		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", Through: 1}, {Actor: 1, Op: "leave"}, {Actor: 1, Op: "leave"},
+		lockStep(1, directoryName, "ex"), lockStep(1, "b", "ex"),
+	},
+	{ // In Go, the holder's goroutine needs the callback's ctx.
+		lockStep(1, directoryName, "ex"), {Actor: 1, Op: "lock", Name: "a", Mode: "ex", OmitsContext: true}, lockStep(1, "a", "ex"),
+	},
+	{ // A close cannot see an error, so it is a normal end.
+		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", Closes: true}, setStep(1, "a", "1"), {Actor: 1, Op: "fail"}, lockStep(2, "a", "pr"),
+	},
+	{ // In Node.js, a signal limits only the wait.
+		lockStep(1, "a", "ex"), {Actor: 1, Op: "abort"}, setStep(1, "a", "1"), {Actor: 1, Op: "leave"}, lockStep(2, "a", "pr"),
+	},
 }
 
-// parentExamples follow the others, and lock the parent of the keys' directory.
+// keptExamples follow those. The first process passes keep_values, and any others do not.
+var keptExamples = [][]step{
+	{ // A new key is valid, and a leader that resigns leaves its value valid.
+		{Actor: 1, Op: "lead", Name: "a", TTL: longTTL}, {Actor: 1, Op: "resign", Value: "1"},
+		{Actor: 1, Op: "lead", Name: "a"}, {Actor: 1, Op: "fail"}, lockStep(2, "a", "pr"),
+	},
+	{ // A key file that is kept stays, with its mark. A term's value then goes without leaving one.
+		lockStep(2, "a", "ex"), lockStep(1, "a", "ex"), {Actor: 2, Op: "leave"}, {Actor: 1, Op: "leave"},
+		{Actor: 2, Op: "lead", Name: "a"}, setStep(2, "a", "1"), {Actor: 2, Op: "leave"}, lockStep(3, "a", "pr"),
+	},
+}
+
+// parentExamples come last, and lock the parent of the keys' directory.
 var parentExamples = [][]step{
 	{ // A lock reaches the keys of a subdirectory for as long as it lasts.
 		{Actor: 1, Op: "lockDirectory", Mode: "ex", Explicit: true},
 		{Actor: 2, Op: "lock", Name: "a", Mode: "ex", Through: 1}, lockStep(3, "a", "ex"),
 		{Actor: 1, Op: "leave"}, {Actor: 4, Op: "lock", Name: "b", Mode: "ex", Through: 1}, {Actor: 2, Op: "leave"},
 	},
+	{ // One stand-in's directory is not in the way of another's keys, even in a sublock's block.
+		{Actor: 1, Op: "lockDirectory", Mode: "ex", Explicit: true}, lockStep(2, "a", "ex"),
+		{Actor: 3, Op: "lock", Name: "b", Mode: "ex", Through: 1}, lockStep(3, "a", "ex"), lockStep(4, "a", "ex"),
+		{Actor: 3, Op: "linger"},
+	},
 }
 
-var exampleCount = len(examples) + len(parentExamples)
+var exampleCount = len(examples) + len(keptExamples) + len(parentExamples)
 
 // A reader nests a free key, while a backup of its process waits for a set that waits for the reader.
 var nestedKeyBehindABackup = []step{
@@ -175,8 +226,13 @@ func findExample(s setup, number int) (scenario, bool) {
 	if number > exampleCount {
 		return scenario{}, false
 	}
-	sc := exampleScenario(slices.Concat(examples, parentExamples)[number-1])
-	sc.locksParent = number > len(examples)
+	sc := exampleScenario(slices.Concat(examples, keptExamples, parentExamples)[number-1])
+	switch {
+	case number > len(examples)+len(keptExamples):
+		sc.locksParent = true
+	case number > len(examples):
+		sc.keepers = []int{0}
+	}
 	return sc, sc.newModel(s) != nil
 }
 

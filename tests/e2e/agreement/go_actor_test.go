@@ -1,7 +1,6 @@
 package agreement
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +57,7 @@ func (a *goActor) withMutex(action func()) {
 }
 
 func (a *goActor) start(s step) {
-	ctx, cancel := context.WithCancel(a.scenario.ctx)
+	ctx, cancel := a.newContext(s)
 	a.withMutex(func() {
 		a.outcome = "waits"
 		a.cancelCall = cancel
@@ -67,6 +66,19 @@ func (a *goActor) start(s step) {
 	if s.CancelAfter > 0 {
 		time.AfterFunc(time.Duration(s.CancelAfter)*time.Microsecond, cancel)
 	}
+}
+
+// newContext returns a context with the values of the innermost callback's ctx. A loss does not
+// cancel it, because the model lets a block continue then.
+func (a *goActor) newContext(s step) (context.Context, context.CancelFunc) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s.OmitsContext || len(a.blocks) == 0 {
+		return context.WithCancel(a.scenario.ctx)
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(a.blocks[len(a.blocks)-1].ctx))
+	context.AfterFunc(a.scenario.ctx, cancel)
+	return ctx, cancel
 }
 
 func (a *goActor) cancel() { a.withMutex(func() { a.cancelCall() }) }
@@ -95,6 +107,7 @@ func (a *goActor) call(c goCall) error {
 		TTL:               time.Duration(c.TTL) * time.Millisecond,
 		DetectDeadlocks:   c.Detect,
 		InvalidateOnError: c.Invalidate,
+		KeepValidOnError:  c.KeepValid,
 	}
 	if c.Shorthand {
 		o.Shared = o.Mode == client.PR
@@ -211,8 +224,8 @@ func resign(campaign goCall, b goBlock, value string) error {
 			return err
 		}
 	}
-	if campaign.TTL > 0 {
-		return cmp.Or(l.Renew(b.ctx, 0), errWorkFailed)
+	if campaign.TTL > 0 && l.Renew(b.ctx, 0) == nil {
+		return errWorkFailed
 	}
 	return nil
 }

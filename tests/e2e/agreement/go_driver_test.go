@@ -70,13 +70,12 @@ func openGoScenario(s step) *goScenario {
 	sc := &goScenario{actors: map[int]*goActor{}, yields: map[string][]string{}}
 	sc.ctx, sc.cancel = context.WithCancel(context.Background())
 	options := client.LocksOptions{KeepValues: s.KeepValues}
-	parentOptions := client.LocksOptions{KeepValues: true}
 	if s.Directory == "" {
 		sc.fakeLocks = client.NewFakeLocks(options)
 		sc.fakeSlots = client.NewFakeSlots(s.SlotCount)
 		sc.fakeDirectory = sc.fakeLocks
 		if s.LocksParent {
-			sc.fakeDirectory = client.NewFakeLocks(parentOptions)
+			sc.fakeDirectory = client.NewFakeLocks(client.LocksOptions{})
 		}
 		sc.locks = sc.fakeLocks.Locks
 		sc.directory = sc.fakeDirectory.Locks
@@ -85,7 +84,7 @@ func openGoScenario(s step) *goScenario {
 		sc.locks = must(client.OpenLocks(s.Directory+"/keys", options))
 		sc.directory = sc.locks
 		if s.LocksParent {
-			sc.directory = must(client.OpenLocks(s.Directory, parentOptions))
+			sc.directory = must(client.OpenLocks(s.Directory, client.LocksOptions{}))
 		}
 		sc.slots = must(client.OpenSlots(s.Directory+"-slots", s.SlotCount, client.SlotsOptions{}))
 	}

@@ -12,7 +12,10 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-const slotQueueName = ".queue"
+const (
+	slotQueueName = ".queue"
+	noFile        = "no file"
+)
 
 // runInspector is a driver without actors. It reports what a host's daemon says about each file,
 // because the packages have no call that counts the waiters for a directory or a slot.
@@ -49,7 +52,7 @@ func pathOf(name, directory string, locksParent bool) string {
 func inspectFile(path string) string {
 	status, err := os.ReadFile(path + "@nl,status")
 	if errors.Is(err, fs.ErrNotExist) {
-		return describeFile(0, 0, true)
+		return noFile
 	}
 	if err != nil {
 		return err.Error()

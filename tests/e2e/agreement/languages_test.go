@@ -43,14 +43,24 @@ func findDriver(t *testing.T, language string) []string {
 
 var javaOps = strings.Fields("lock lead resign set renew leave fail cancel revoke")
 
-func offersOp(language, op string) bool { return language != java || slices.Contains(javaOps, op) }
+func offersOp(language, op string) bool {
+	if op == "abort" {
+		return language == node
+	}
+	return language != java || slices.Contains(javaOps, op)
+}
 
 // fitToLanguage returns a step without the options that a language lacks.
 func fitToLanguage(language string, s step) step {
+	if language != node && language != java {
+		s.Closes = false
+	}
+	if language != golang {
+		s.OmitsContext = false
+	}
 	switch {
 	case language == java:
 		s.Detect = false
-		s.Invalidate = false
 		s.Through = 0
 		if s.mode().Writes() && s.Mode != "" {
 			s.Mode = "ex"
@@ -60,6 +70,7 @@ func fitToLanguage(language string, s step) step {
 	case language == golang && s.Op == "lead":
 		s.Detect = false
 		s.Invalidate = false
+		s.KeepValid = false
 	case language == pythonThreads && s.Op == "convert":
 		s.CancelAfter = 0 // convert has no `stop`
 	}

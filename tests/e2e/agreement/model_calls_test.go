@@ -21,12 +21,10 @@ func (m *model) lockDirectory(a *actor, s step) bool { return m.startBlock(a, s,
 func (m *model) lockSlot(a *actor, s step) bool { return m.startBlock(a, s, slotName) }
 
 func (m *model) startBlock(a *actor, s step, names ...string) bool {
-	b := &block{step: s, actor: a, task: a.number, remaining: names}
-	switch {
-	case s.Explicit:
-		m.lastTask++
-		b.task = m.lastTask
-	case s.Through != 0:
+	b := &block{step: s, actor: a, remaining: names}
+	if s.Through == 0 {
+		b.task = m.chooseTask(a, s)
+	} else {
 		d := m.actors[s.Through].explicitLock
 		if d == nil || m.setup.processOf(s.Through) != m.setup.processOf(a.number) {
 			return false
@@ -61,9 +59,12 @@ func (m *model) awaitCall(a *actor, s step) bool {
 		m.hasStrays = true
 		m.checkNoDeadlock()
 	}
-	switch {
-	case !a.isWaiting():
+	if !a.isWaiting() {
 		return !s.timesOut() // on a slow machine, it would expire first
+	}
+
+	isSelfDeadlock := len(m.findOwnBlockers(a.waiting)) > 0
+	switch {
 	case s.Try:
 		m.refuse(a, "busy")
 	case s.timesOut():
@@ -75,9 +76,26 @@ func (m *model) awaitCall(a *actor, s step) bool {
 		}
 		m.refuse(a, outcomes...)
 	case s.CancelAfter > 0:
-		return m.cancel(a, s)
+		if !m.cancel(a, s) {
+			return false
+		}
+	case isSelfDeadlock:
+		m.refuseSelfDeadlock(a)
+		return true
+	default:
+		m.checkWaitInSublock(a.waiting)
+	}
+	if isSelfDeadlock { // a package need not wait at all
+		a.outcomes = append(a.outcomes, "deadlock")
+		m.timing.minDuration = 0
 	}
 	return true
+}
+
+// abort aborts the signal of the innermost block's call, which limited only the wait.
+func (m *model) abort(a *actor, _ step) bool {
+	a.finish("ok")
+	return !a.isLeading()
 }
 
 func (m *model) cancel(a *actor, _ step) bool {
@@ -131,9 +149,7 @@ func (m *model) setValue(a *actor, s step) bool {
 	case !l.mode.Writes():
 		a.finish("refused")
 	default:
-		l.file.contents = contents{value: s.Value}
-		l.contents = l.file.contents
-		l.hasWritten = true
+		m.storeValue(l, s.Value)
 		a.finish("ok")
 	}
 	return true
@@ -161,10 +177,10 @@ func (m *model) leaveBlock(a *actor, s step) bool {
 	a.finish("ok")
 	if s.Op == "fail" {
 		a.finish("failed")
+	}
+	if s.Op == "fail" && !b.step.Closes {
 		for _, l := range b.locks {
-			if b.step.Invalidate && l.mode.Writes() {
-				l.file.contents.isInvalid = true
-			}
+			l.markUnfinished()
 		}
 	}
 	if b.isLost() {

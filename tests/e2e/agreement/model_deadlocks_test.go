@@ -32,7 +32,8 @@ func (m *model) certainDependencies(waiter *lock) (waits []*lock) {
 		}
 		// The daemon presumes nothing about a conversion that waits for its own task.
 		isOwnConversion := next == waiter && waiter.isHeld()
-		isNested := next.block.isInActorsTask() && holder.block.isInActorsTask()
+		hasSublock := next.block.step.Through != 0 || holder.block.step.Through != 0
+		isNested := next.block.task == holder.block.task && !hasSublock
 		if next == holder || (isNested && !isOwnConversion) {
 			waits = append(waits, next)
 		}

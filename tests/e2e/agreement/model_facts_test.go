@@ -63,7 +63,7 @@ func (m *model) namesToReport() []string {
 }
 
 func (m *model) touchedKeys() []string {
-	return slices.DeleteFunc(slices.Clone(m.keys), func(key string) bool { return !m.touched[key] })
+	return slices.DeleteFunc(slices.Clone(m.scenario.keys), func(key string) bool { return !m.touched[key] })
 }
 
 func (m *model) addLock(facts expectedFacts, id string, l *lock) {
@@ -143,18 +143,42 @@ func (m *model) inspectorFacts() expectedFacts {
 	slotWaiters := len(m.waitersFor(slotName))
 	searchers := min(slotWaiters, 1) // the head of the queue waits for every slot
 	if m.touched[slotName] {
-		facts.add(slotQueueName, describeFile(searchers, slotWaiters-searchers, true))
+		facts.add(slotQueueName, describeOptionalFile(searchers, slotWaiters-searchers, true)...)
 	}
 	for name, f := range m.files {
 		holders := len(m.listedHolders(f))
 		switch {
+		case m.touched[name] && f != m.directory:
+			facts.add(name, m.describeKeysFile(f)...)
 		case m.touched[name]:
 			facts.add(name, describeFile(holders, len(m.waitersFor(name)), !f.contents.isInvalid))
 		case m.touched[slotName] && slices.Contains(slotNumbers(), name):
-			facts.add(name, describeFile(holders, searchers, !f.contents.isInvalid))
+			facts.add(name, describeOptionalFile(holders, searchers, !f.contents.isInvalid)...)
 		}
 	}
 	return facts
+}
+
+// describeOptionalFile is for a semaphore's file, which need not exist before its first use.
+func describeOptionalFile(holders, waiters int, isValid bool) []string {
+	texts := []string{describeFile(holders, waiters, isValid)}
+	if holders+waiters == 0 && isValid {
+		texts = append(texts, noFile)
+	}
+	return texts
+}
+
+// describeKeysFile also shows that unused key files are deleted, and that looking creates none.
+func (m *model) describeKeysFile(f *file) []string {
+	waiters := len(m.waitersFor(f.name))
+	switch {
+	case f.isTentative && waiters == 0:
+		return []string{noFile, describeFile(0, 0, !f.isKeyFile)}
+	case !f.exists:
+		return []string{noFile}
+	default:
+		return []string{describeFile(len(m.listedHolders(f)), waiters, !f.contents.isInvalid)}
+	}
 }
 
 // explainTimeout returns the possible errors of a request that times out. A status does not show

@@ -42,7 +42,7 @@ func (m *model) updateFollowers() {
 func (m *model) listKeys(f *follower, describe func(*file) string) string {
 	var entries []string
 	listed := map[string]string{}
-	for _, key := range m.keys {
+	for _, key := range m.scenario.keys {
 		entry := describe(m.files[key])
 		entries = append(entries, entry)
 		if entry != "" {

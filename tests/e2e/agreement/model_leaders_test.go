@@ -15,10 +15,11 @@ func (m *model) campaignAgain(term *block) bool {
 
 // resign ends a leader's campaign. The function is told, may still set a value, tries to renew, and
 // returns. That renewal fails in Go and Java, and succeeds in Python and Node.js, which refuse only
-// later ones. The languages also differ in whether lead then reports the cancellation.
+// later ones. The languages also differ in whether lead then reports the cancellation. The function
+// still holds its lock when it returns, so that is a normal end.
 func (m *model) resign(a *actor, s step) bool {
 	b := a.innermostBlock()
-	if b.isLost() || b.step.Invalidate {
+	if b.isLost() {
 		return false
 	}
 	if l := b.locks[0]; s.Value != "" {
@@ -26,7 +27,7 @@ func (m *model) resign(a *actor, s step) bool {
 			return false
 		}
 		m.checkLastWords()
-		l.file.contents = contents{value: s.Value}
+		m.storeValue(l, s.Value)
 	}
 	b.hasResigned = true
 	m.leaveBlock(a, s)

@@ -2,7 +2,7 @@ package agreement
 
 // This file lists the situations whose result depends on timing, or is left open by the manual. No
 // scenario gets into one of them. Each exclusion names the rule that leaves the result open. The
-// numbered rules are those of "Exceptions to the order" in details.md.
+// numbered rules are those of "Exceptions to the order" in reference.md.
 
 import (
 	"slices"
@@ -20,10 +20,6 @@ func (m *model) checkNewRequest(l *lock) {
 	if l.mode.Covers(l.request) {
 		return
 	}
-	// A key's value "is deleted with the key's file, unless somebody is already waiting" (packages.md,
-	// "What marks a value"). So a set's next key races with a release in the same step.
-	m.rejectIf(l.isKey() && l.file.isEphemeral && l.file.queue.Empty() && l.file.contents != contents{})
-
 	for _, other := range m.findLocks(func(other *lock) bool { return other != l && other.isWaiting() }) {
 		// A set takes its keys one by one (applications.md, "Lock several keys"). It asks for the next
 		// a moment after a grant, and so races with whatever else the same step has set in motion.
@@ -44,6 +40,22 @@ func (m *model) checkNewRequest(l *lock) {
 		// key. The model's queue knows only of the keys that the task had when it made the request.
 		m.rejectIf(other.name == directoryName && other.block.task == l.block.task)
 	}
+}
+
+// checkKindOfFile is for a new request for a key, before it has created or changed the file.
+func (m *model) checkKindOfFile(l *lock) {
+	f := l.file
+	wantsOtherKind := m.keepsValues(l) == f.isKeyFile
+
+	// A key file without a value is deleted with its last lock, and a set's next key races with such a
+	// release in the same step. That matters only if a new file would differ from the old one.
+	isAboutToGo := f.exists && f.goesWithLastLock() && f.queue.Empty()
+	m.rejectIf(isAboutToGo && (wantsOtherKind || !f.contents.isInvalid))
+
+	// A request that gives up may never reach the daemon, so it is open which program has decided the
+	// kind of the file.
+	m.rejectIf(f.isTentative && wantsOtherKind)
+	m.rejectIf(f.exists && f.isKeyFile && wantsOtherKind && l.block.step.givesUp())
 }
 
 // keysOfProcess returns the keys that l's process holds or requests.
@@ -71,7 +83,7 @@ func (m *model) checkOrderAtDirectory(l *lock, isBlockedByHolder bool) {
 	directoryWaiters := len(m.waitersFor(directoryName))
 	switch {
 	case l.isKey() && q == &m.directory.queue:
-		// A waiting request for the directory holds keys back only during its pauses (packages.md,
+		// A waiting request for the directory holds keys back only during its pauses (tenants.md,
 		// "While a directory is wanted"), and by rule 2 a holder can pass another process there.
 		m.rejectIf(!isBlockedByHolder || directoryWaiters > 0 || m.mayPassOtherProcess(l))
 	case l.isKey():
@@ -133,7 +145,7 @@ func (m *model) checkOrderAmongHosts(l *lock, isBlockedByHolder bool) {
 func (l *lock) isLaterKeyOfSet() bool { return l.block.locks[0] != l && !l.isHeld() }
 
 // checkAbandonment rejects giving up a conversion between CW and PR, after which "the lock counts as
-// lost" if the daemon is slow to confirm it (packages.md, "Modes and conversions").
+// lost" if the daemon is slow to confirm it (applications.md, "Modes and conversions").
 func (m *model) checkAbandonment(l *lock) { m.rejectIf(!l.request.Covers(l.mode)) }
 
 // checkWithdrawal is for a request that gives up. One that it has held up on its own host "can keep
@@ -159,10 +171,29 @@ func (m *model) rivalsOnOtherHosts(l *lock) []*lock {
 	})
 }
 
+// checkSelfDeadlock is for a request that waits for its own actor. It fails if it "evidently comes
+// from the holder's own block" (tenants.md, "Who passes a directory lock"). That leaves open
+// conversions, a second lock on the directory, and a holder without a callback.
+func (m *model) checkSelfDeadlock(l *lock) {
+	isEvident := slices.ContainsFunc(m.findOwnBlockers(l), func(holder *lock) bool {
+		return holder.name != l.name && !holder.block.step.Closes
+	})
+	m.rejectIf(!isEvident || l.isHeld())
+}
+
+// checkWaitInSublock is for a request that starts to wait. By the same rule, it is open whether the
+// block of a sublock counts as that of the directory's holder.
+func (m *model) checkWaitInSublock(l *lock) {
+	for _, holder := range m.holdersInTheWay(l) {
+		isItsSublock := func(b *block) bool { return b.step.Through != 0 && b.task == holder.block.task }
+		m.rejectIf(holder.name == directoryName && slices.ContainsFunc(l.block.actor.blocks, isItsSublock))
+	}
+}
+
 // checkLosses is for the locks that are revoked or expire together.
 func (m *model) checkLosses(holders []*lock) {
-	// Each lock ends by itself, when its holder has been told or its TTL is over (packages.md,
-	// "Guarantees"), and a waiter could get in between.
+	// Each lock ends by itself, when its holder has been told or its TTL is over (guarantees.md,
+	// "Who waits after a loss"), and a waiter could get in between.
 	m.rejectIf(len(holders) > 1 && len(m.findLocks((*lock).isWaiting)) > 0)
 
 	for i, l := range holders {
@@ -183,11 +214,10 @@ func (m *model) checkLosses(holders []*lock) {
 	}
 }
 
-// checkDeposal is for a leader that is about to be revoked. It "campaigns again" (coordination.md,
-// "Elect a leader") after a pause, which races with the deletion of its file, and with any request
-// that needs more than one grant to come to rest.
+// checkDeposal is for a leader that is about to be revoked. It "campaigns again" (leaders.md,
+// "Elect a leader") after a pause, which races with any request that needs more than one grant to
+// come to rest.
 func (m *model) checkDeposal(leader *lock) {
-	m.rejectIf(leader.file.isEphemeral && len(m.waitersFor(leader.name)) == 0)
 	for _, l := range m.findLocks((*lock).isWaiting) {
 		isPlainRival := m.queueOf(l) == &leader.file.queue && len(l.block.remaining) == 0
 		m.rejectIf(!isPlainRival || l.block.step.TTL == briefTTL)
@@ -195,7 +225,7 @@ func (m *model) checkDeposal(leader *lock) {
 }
 
 // checkLastWords is for a value that is set just before a release. A follower "may skip a value
-// that is quickly replaced" (coordination.md, "Watch a value").
+// that is quickly replaced" (discovery.md, "Watch a value").
 func (m *model) checkLastWords() { m.rejectIf(len(m.followers) > 0) }
 
 // checkChanges rejects a step that changes several keys under watch_all or observe_all. Those "are two
@@ -213,9 +243,9 @@ func (m *model) checkChanges(oldEntries, newEntries []string) {
 // checkVictim rejects a deadlock in which more than one request may be refused. The manual says which
 // request of a cycle fails, but not which of two cycles is broken first (locks.md, "Deadlocks").
 func (m *model) checkVictim(victim *lock) {
-	// "Each FakeLocks is one directory, unrelated to any other" (packages.md, "The stand-ins"), so
+	// "Each FakeLocks is one directory, unrelated to any other" (applications.md), so
 	// neither sees a cycle that leads through both.
-	m.rejectIf(!m.files[m.keys[0]].isCovered && len(m.waitersFor(directoryName)) > 0)
+	m.rejectIf(!m.files[m.scenario.keys[0]].isCovered && len(m.waitersFor(directoryName)) > 0)
 
 	for _, l := range m.findLocks((*lock).detectsDeadlocks) {
 		withoutVictim := func(waiter *lock) []*lock {
@@ -226,8 +256,8 @@ func (m *model) checkVictim(victim *lock) {
 }
 
 // checkNoDeadlock rejects a cycle that may or may not be broken. "Some deadlocks go undetected"
-// (details.md, "Deadlocks"), and detection "can mistake a long wait for a deadlock"
-// (packages.md, "Deadlock detection").
+// (locks.md, "Deadlocks"), and detection "can mistake a long wait for a deadlock"
+// (applications.md, "Detect deadlocks").
 func (m *model) checkNoDeadlock() {
 	for _, l := range m.findLocks((*lock).detectsDeadlocks) {
 		m.rejectIf(isInCycle(l, m.possibleDependencies))

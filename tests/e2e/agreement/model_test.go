@@ -11,7 +11,7 @@ import (
 // daemon's own queues. As in the daemon, a key first needs an intent in the directory's queue.
 type model struct {
 	setup     setup
-	keys      []string
+	scenario  scenario
 	actors    map[int]*actor
 	files     map[string]*file // the keys, the directory, and the slots by their numbers
 	directory *file
@@ -55,17 +55,19 @@ type block struct {
 }
 
 type file struct {
-	name        string
-	queue       queue.Queue[*lock]
-	isEphemeral bool
-	isCovered   bool // by the lock on the directory
-	contents    contents
-	lastToken   int
-}
+	name      string
+	queue     queue.Queue[*lock]
+	isCovered bool // by the lock on the directory
+	contents  contents
+	lastToken int
 
-type contents struct {
-	value     string
-	isInvalid bool
+	// These are only for keys; see model_values_test.go.
+	exists    bool
+	isKeyFile bool  // as of its latest existence
+	term      *lock // the leader whose value goes with its lock, or nil
+	// isTentative is set from the file's creation until a certain grant. A request that gives up
+	// before then may not have created the file, or may leave it behind for a while.
+	isTentative bool
 }
 
 type lock struct {
@@ -92,7 +94,7 @@ const (
 )
 
 func newModel(s setup, sc scenario) *model {
-	m := &model{setup: s, keys: sc.keys, actors: map[int]*actor{}, files: map[string]*file{}, lastTask: actorCount}
+	m := &model{setup: s, scenario: sc, actors: map[int]*actor{}, files: map[string]*file{}, lastTask: actorCount}
 	m.chooseSlot = func(_ *actor, free []string) string { return free[0] }
 	for number := 1; number <= actorCount; number++ {
 		m.actors[number] = &actor{number: number, outcomes: []string{"ok"}}
@@ -101,7 +103,6 @@ func newModel(s setup, sc scenario) *model {
 		m.files[name] = &file{name: name, queue: queue.New[*lock](queue.EX)}
 	}
 	for _, key := range sc.keys {
-		m.files[key].isEphemeral = !sc.keepsValues
 		m.files[key].isCovered = !sc.locksParent || !s.isStandIn() // two stand-ins are unrelated
 	}
 	m.directory = m.files[directoryName]
@@ -139,8 +140,6 @@ func (a *actor) findLock(name string) *lock {
 	return nil
 }
 
-func (b *block) isInActorsTask() bool { return b.task == b.actor.number }
-
 func (b *block) isLost() bool {
 	return slices.ContainsFunc(b.locks, func(l *lock) bool { return l.isLost })
 }
@@ -174,6 +173,9 @@ func (m *model) continueBlock(b *block) {
 		l := &lock{block: b, name: b.remaining[0], file: m.files[b.remaining[0]]}
 		b.remaining = b.remaining[1:]
 		b.locks = append(b.locks, l)
+		if l.isKey() {
+			m.prepareFile(l)
+		}
 		m.startRequest(l, b.step)
 	case b.step.CancelAfter > 0:
 		m.releaseAll(b)
@@ -210,11 +212,7 @@ func (m *model) settle() {
 		m.noteWanted(maybe)
 	}
 	m.checkWaiters()
-	for _, f := range m.files {
-		if f.isEphemeral && len(m.holdersOf(f))+len(m.waitersFor(f.name)) == 0 {
-			f.contents = contents{}
-		}
-	}
+	m.deleteUnusedFiles()
 	if m.expireLocks() {
 		m.settle()
 	}
@@ -286,6 +284,9 @@ func (m *model) grant(l *lock) {
 	l.mode = l.request
 	m.endWait(l)
 	l.contents = l.file.contents
+	if l.block.step.CancelAfter == 0 {
+		l.file.isTentative = false
+	}
 
 	switch {
 	case !l.mode.Writes():
@@ -316,6 +317,9 @@ func (m *model) grant(l *lock) {
 func (m *model) endWait(l *lock) {
 	l.request = queue.None
 	m.touched[l.name] = true
+	if !l.mode.Writes() {
+		l.eraseTermValue()
+	}
 	if l.file != nil {
 		l.file.queue.Cancel(l)
 		l.file.queue.Lower(l, l.mode)

@@ -11,6 +11,8 @@ type timing struct {
 	canBeTooSlow bool
 	// outlastsTTL is set if a lock must still be held when its request's brief TTL has passed.
 	outlastsTTL bool
+	// isSlow is set if a package may wait for seconds before it refuses the call.
+	isSlow bool
 }
 
 // renew changes nothing that a driver can see, unless the new TTL is brief: not the token, the
@@ -52,9 +54,7 @@ func (m *model) expireLocks() bool {
 	expired := m.findLocks(func(l *lock) bool { return l.expiresIn > 0 })
 	m.checkLosses(expired)
 	for _, l := range expired {
-		if l.block.step.Invalidate && l.mode.Writes() {
-			l.file.contents.isInvalid = true
-		}
+		l.markUnfinished()
 		m.timing.minDuration = max(m.timing.minDuration, l.expiresIn)
 		l.isLost = true
 		m.release(l)

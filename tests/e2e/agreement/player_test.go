@@ -109,7 +109,9 @@ type round struct {
 	current   step
 }
 
-func (r *round) hasSecondChance() bool { return r.canReplay && r.model.timing.canBeTooSlow }
+func (r *round) hasSecondChance() bool {
+	return r.canReplay && r.model.timing.canBeTooSlow && !r.model.timing.isSlow
+}
 
 func (r *round) playAll() (played int, err error) {
 	if r.drivers == nil {
@@ -118,7 +120,7 @@ func (r *round) playAll() (played int, err error) {
 		}
 	}
 	sc := r.scenario
-	open := step{Op: "open", KeepValues: sc.keepsValues, LocksParent: sc.locksParent, SlotCount: slotCount}
+	open := step{Op: "open", LocksParent: sc.locksParent, SlotCount: slotCount}
 	if err := r.tellAll(open); err != nil {
 		return 0, err
 	}
@@ -159,6 +161,7 @@ func (r *round) playStep(s step) error {
 func (r *round) tellAll(s step) error {
 	for i, d := range r.drivers {
 		s.Actors = r.setup.actorsIn(i)
+		s.KeepValues = r.scenario.keepsValuesIn(i)
 		if !r.setup.isStandIn() {
 			s.Directory = filepath.Join(r.setup.mounts[d.host], r.directory)
 		}

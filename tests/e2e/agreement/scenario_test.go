@@ -16,6 +16,9 @@ const (
 	maxNesting = 3
 	slotCount  = 2
 
+	// slowStepPercent is how many of the steps that take seconds a scenario accepts.
+	slowStepPercent = 4
+
 	// Times are in ms. The long ones outlast the scenario.
 	shortTimeout = 40 // only for a request that cannot be granted
 	longTimeout  = 3_600_000
@@ -33,13 +36,16 @@ const (
 
 // A scenario is a list of steps in a new directory of keys, and a new semaphore.
 type scenario struct {
-	keys        []string
-	keepsValues bool
+	keys []string
+	// keepers are the indexes of the processes that open the keys with keep_values.
+	keepers []int
 	// locksParent makes the parent of the keys' directory the one that is locked. Sublocks then reach
 	// the keys with `within`.
 	locksParent bool
 	steps       []step
 }
+
+func (sc scenario) keepsValuesIn(process int) bool { return slices.Contains(sc.keepers, process) }
 
 func fileNameOf(key string) string { return must(client.KeyName(key)) }
 
@@ -76,7 +82,7 @@ func newScenario(s setup, seed uint64, number int) scenario {
 	g.ttlPercent = pick(g, []int{0, 30, 70})
 	kinds := g.chooseKinds()
 
-	sc := scenario{keys: g.keys, keepsValues: g.chance(65), locksParent: g.chance(30)}
+	sc := scenario{keys: g.keys, keepers: g.chooseKeepers(s), locksParent: g.chance(30)}
 	g.model = sc.newModel(s)
 	for attempt := 0; attempt < 50*stepCount && len(sc.steps) < stepCount; attempt++ {
 		kind := pick(g, kinds)
@@ -89,13 +95,24 @@ func newScenario(s setup, seed uint64, number int) scenario {
 			kind.draw(g, &next)
 		}
 		next = fitToLanguage(language, next)
-		if g.model.apply(next) {
+		if g.model.apply(next) && (!g.model.timing.isSlow || g.chance(slowStepPercent)) {
 			sc.steps = append(sc.steps, next)
 		} else {
 			g.model = sc.newModel(s)
 		}
 	}
 	return sc
+}
+
+// chooseKeepers lets the processes disagree about keep_values in some scenarios.
+func (g *generator) chooseKeepers(s setup) (keepers []int) {
+	percent := pick(g, []int{0, 0, 40, 40, 100})
+	for process := range s.processes {
+		if g.chance(percent) {
+			keepers = append(keepers, process)
+		}
+	}
+	return keepers
 }
 
 // chooseKinds repeats each kind according to its weight.
@@ -122,7 +139,10 @@ type failure struct {
 func (f *failure) String() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%v\n", f.setup)
-	fmt.Fprintf(&text, "values are kept: %t; the parent is locked: %t\n", f.scenario.keepsValues, f.scenario.locksParent)
+	for _, process := range f.scenario.keepers {
+		fmt.Fprintf(&text, "%s keeps values\n", f.setup.processName(process))
+	}
+	fmt.Fprintf(&text, "the parent is locked: %t\n", f.scenario.locksParent)
 	m := newModel(f.setup, f.scenario)
 	for _, s := range f.scenario.steps {
 		m.apply(s)

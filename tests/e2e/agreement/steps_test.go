@@ -31,9 +31,15 @@ type step struct {
 
 	Shorthand  bool `json:"shorthand,omitempty"`  // ask for PR with `shared`, and for EX with no option
 	Detect     bool `json:"detect,omitempty"`     // detect_deadlocks
-	Invalidate bool `json:"invalidate,omitempty"` // invalidate_on_error
+	Invalidate bool `json:"invalidate,omitempty"` // invalidate_on_error=True
+	KeepValid  bool `json:"keepValid,omitempty"`  // invalidate_on_error=False
 	Explicit   bool `json:"explicit,omitempty"`   // inherit=False
 	Through    int  `json:"through,omitempty"`    // the actor whose latest explicit lock takes the keys
+
+	// Closes takes a key for `await using` or try-with-resources, which cannot see an error.
+	Closes bool `json:"closes,omitempty"`
+	// OmitsContext makes a request in Go without the ctx of the callback around it.
+	OmitsContext bool `json:"omitsContext,omitempty"`
 
 	// These are for the command "open".
 	Directory   string `json:"directory,omitempty"` // empty for the stand-ins
@@ -86,6 +92,7 @@ var stepKinds = []stepKind{
 	{op: "leave", percent: 100, weight: 8, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
 	{op: "fail", percent: 60, weight: 5, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
 	{op: "cancel", percent: 100, weight: 2, suits: (*actor).isWaiting, apply: (*model).cancel},
+	{op: "abort", percent: 40, weight: 3, suits: (*actor).isInBlock, apply: (*model).abort},
 	{op: "revoke", percent: 35, weight: 3, suits: (*actor).isIdle, draw: drawRevocation, apply: (*model).revoke},
 	{op: "watch", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
 	{op: "observe", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
@@ -121,6 +128,7 @@ func drawLock(g *generator, s *step) {
 		drawKey(g, s) // most cycles would otherwise be those of one actor
 	}
 	drawKeyOptions(g, s)
+	s.Closes = g.chance(25)
 }
 
 func drawLockAll(g *generator, s *step) {
@@ -133,7 +141,8 @@ func drawLockAll(g *generator, s *step) {
 func drawCampaign(g *generator, s *step) {
 	drawKey(g, s)
 	s.Detect = g.chance(g.detectPercent)
-	s.Invalidate = g.chance(30)
+	s.OmitsContext = g.chance(50)
+	drawMarking(g, s)
 	if g.chance(60) {
 		drawTTL(g, s)
 	}
@@ -167,10 +176,18 @@ func drawLockDirectory(g *generator, s *step) {
 
 func drawRequestOptions(g *generator, s *step) {
 	drawPatience(g, s)
-	s.Invalidate = s.CancelAfter == 0 && g.chance(40)
+	drawMarking(g, s)
+	s.OmitsContext = g.chance(50)
 	if g.chance(g.ttlPercent) {
 		drawTTL(g, s)
 	}
+}
+
+// drawMarking opts out for a call that is canceled, because a cancellation just after the grant
+// marks the value.
+func drawMarking(g *generator, s *step) {
+	s.KeepValid = s.CancelAfter > 0 || g.chance(25)
+	s.Invalidate = !s.KeepValid && g.chance(40)
 }
 
 func drawTTL(g *generator, s *step) {

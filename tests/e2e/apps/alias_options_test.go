@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // These tests use the alias options behind the packages directly, as another language would.
@@ -27,29 +26,19 @@ func (s feedShell) awaitLine(format string, args ...any) {
 
 func TestBackgroundOpenSurvivesAReload(t *testing.T) {
 	t.Parallel()
-	harness.NeedMounts(t)
-	v09 := released.V09.BuildProgram(t)
 	d := harness.Start(t, "lock")
 	shell := d.Shell(t)
 	// The program keeps many creations in flight, so that each reload meets some.
-	const program = `import errno, itertools, os, select, sys
+	const program = `import itertools, os, select, sys
 directory, temp = sys.argv[1:]
 open(temp + "/started", "w").close()
 for n in itertools.count():
     if os.path.exists(temp + "/finish"):
         break
-    fds = []
-    try:
-        for key in range(100):
-            fds.append(os.open(f"{directory}/{n}-{key}@ex,create,async,background", os.O_RDWR))
-    except OSError as error:
-        assert error.errno == errno.EINVAL and os.path.exists(temp + "/downgrade"), error
+    fds = [os.open(f"{directory}/{n}-{key}@ex,create,async,background", os.O_RDWR) for key in range(100)]
     for fd in fds:
         select.select([fd], [], [])
-        try:
-            assert os.read(fd, 1) == b""
-        except OSError as error:
-            assert error.errno == errno.ESTALE and os.path.exists(temp + "/downgrade"), error
+        assert os.read(fd, 1) == b""
         os.close(fd)`
 	shell.MustRun("mkdir $M/keys; : <$M/keys@nl,ephemeral=1")
 	shell.MustRun("{ python3 -c '" + program + "' $M/keys $T; echo exit=$?; } >$T/log 2>&1 & disown")
@@ -57,9 +46,6 @@ for n in itertools.count():
 	for range 4 {
 		d.TakeOver()
 	}
-	shell.MustRun("touch $T/downgrade")
-	d.SetProgram(v09)
-	d.TakeOver()
 	shell.MustRun("touch $T/finish")
 	shell.WaitUntil("grep -q exit= $T/log")
 	shell.MustRun("cat $T/log; grep -q exit=0 $T/log")

@@ -7,18 +7,13 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // awaitWaiters waits until n requests are waiting for each of the keys in dir. There is one key for
 // each client language.
 func awaitWaiters(t *testing.T, shell *harness.Shell, dir string, n int) {
 	t.Helper()
-	awaitWaitersOf(shell, languages(t), dir, n)
-}
-
-func awaitWaitersOf(shell *harness.Shell, chosen []language, dir string, n int) {
-	for _, l := range chosen {
+	for _, l := range languages(t) {
 		shell.WaitUntil(fmt.Sprintf(`[ "$(getfattr --only-values -n user.lockfs.waiters %s/%s 2>/dev/null)" = %d ]`, dir, l.name, n))
 	}
 }
@@ -149,29 +144,15 @@ func TestPausedHolderKeepsItsLock(t *testing.T) {
 	holders.expect("ready", "held", "released")
 }
 
-func TestRelease06IsTooOld(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V06.BuildProgram(t)})
-	d.Start()
-	for _, l := range languagesForOldDaemons(t) {
-		d.MustRunScript(t, l.client+" lock $M/orders a 5 / / | grep '^LockError: .*/orders: the lockfs daemon is too old'")
-	}
-	d.MustRunScript(t, "test ! -e $M/orders")
-}
-
 func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
-	d.MustRunScript(t, `cd $M && mkdir used kept && echo value >used/a && setfattr -n user.lockfs.ephemeral -v 1 kept`)
+	d.MustRunScript(t, `cd $M && mkdir used && echo value >used/a`)
 	for _, l := range languages(t) {
 		for _, c := range []struct{ dir, class, text string }{
 			{"$T/missing/orders", "NotMountedError", "lockfs mount"},
 			{"$P/orders", "NotMountedError", "with the lock view"},
 			{"$D/used", "NotMountedError", "with the lock view"},
-			{"$M", "LockError", "it has files to keep"},
-			{"$M/used", "LockError", "it has files to keep"},
-			{"$M/kept", "LockError", "cannot keep values"},
 		} {
 			out := d.RunScript(t, fmt.Sprintf("%s lock %s a 5 / /", l.client, c.dir), 0).Out
 			if !strings.HasPrefix(out, c.class+": ") || !strings.Contains(out, c.text) {

@@ -103,24 +103,14 @@ func TestFollowersOutlastOutages(t *testing.T) {
 	}
 }
 
-func TestLazyFollowersCreateTheirDirectoryAfterAnOutage(t *testing.T) {
+func TestLazyFollowersCreateNothing(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3", "node")
-	shortTimeout := func(int, string) []string { return []string{"--op-timeout", "2s"} }
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Args: shortTimeout})
-	voter, daemon := c.Hosts[0], c.Hosts[1]
-	defer voter.Continue()
-
-	// The host still has its lease, so only the attempt to create the directory notices the outage.
-	voter.Pause(t)
+	daemon := harness.Start(t, "lock")
 	f := startFollowers(t, daemon, "$M/$L/lazy/kept")
-	f.await("none", "none")
-	// This waits for the kernel's lock on the directory, and so for the followers' attempts.
-	daemon.MustRunScript(t, "if mkdir $M/probe; then exit 1; fi")
-	voter.Continue()
 	f.await("", "none")
 	for name := range f.logs {
-		daemon.MustRunScript(t, "ls -d $M/"+name+"/lazy/kept")
+		daemon.MustRunScript(t, "test ! -e $M/"+name)
 	}
 }
 

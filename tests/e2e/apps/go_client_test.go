@@ -19,7 +19,7 @@ import (
 func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{
 		"lock": lockInGo, "lead": leadInGo, "yield": yieldInGo, "contend": contendInGo, "nest": nestInGo,
-		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
+		"follow": followInGo, "exit": exitInGo, "convert": convertInGo,
 		"campaign": campaignInGo, "follow-all": followAllInGo, "register": registerInGo,
 	}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{
@@ -43,6 +43,7 @@ func errorClass(err error) string {
 	for kind, class := range map[error]string{
 		client.ErrBusy: "BusyError", client.ErrTimeout: "LockTimeoutError", client.ErrLost: "LostError",
 		client.ErrDisconnected: "DisconnectedError", client.ErrNotMounted: "NotMountedError",
+		client.ErrUnsupported: "UnsupportedError",
 	} {
 		if errors.Is(err, kind) {
 			return class

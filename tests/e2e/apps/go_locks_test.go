@@ -10,14 +10,13 @@ import (
 
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // exitInGo prints whether the value of a key is valid, and exits under its lock.
 //
-// Arguments: KEY plain|marking
+// Arguments: KEY default|keeping-valid
 func exitInGo(locks *client.Locks, args []string) error {
-	o := client.LockOptions{InvalidateOnError: args[1] == "marking"}
+	o := client.LockOptions{KeepValidOnError: args[1] == "keeping-valid"}
 	return locks.Do(context.Background(), args[0], o, func(_ context.Context, l *client.KeyLock) error {
 		fmt.Println(l.Valid())
 		os.Exit(0)
@@ -25,10 +24,10 @@ func exitInGo(locks *client.Locks, args []string) error {
 	})
 }
 
-func TestGoExitMarksTheValueOnlyIfAsked(t *testing.T) {
+func TestGoExitMarksTheValue(t *testing.T) {
 	t.Parallel()
-	out := harness.Start(t, "lock").MustRunScript(t, "for how in plain marking plain; do $C client exit $M/kept k $how; done")
-	if want := "ready\ntrue\nready\ntrue\nready\nfalse\n"; out != want {
+	out := harness.Start(t, "lock").MustRunScript(t, "for how in default default keeping-valid keeping-valid; do $C client exit $M/kept $how $how; done")
+	if want := "ready\ntrue\nready\nfalse\nready\ntrue\nready\nfalse\n"; out != want {
 		t.Errorf("output = %q, want %q", out, want)
 	}
 }
@@ -77,44 +76,4 @@ func TestGoConversionGivesUpOnAFrozenDaemon(t *testing.T) {
 	shell.MustRun("flock $M/kept/down true && flock -s $M/kept/up true") // a late EX is undone
 	writeFile(t, dir+"/end", "")
 	program.expect(append(want, "<nil>")...)
-}
-
-// makeNewCallsInGo prints the errors of the calls that need a daemon of version 0.10, and then
-// watches a value, which does not.
-func makeNewCallsInGo(locks *client.Locks, _ []string) error {
-	ctx := context.Background()
-	report := func(_ any, err error) {
-		fmt.Println(errors.Is(err, client.ErrUnsupported), errors.Unwrap(err))
-	}
-	report(locks.LockDirectory(ctx, client.LockOptions{}))
-	report(locks.Lock(ctx, "k", client.LockOptions{InvalidateOnError: true}))
-	report(locks.Status(ctx, "k"))
-	for leader, err := range locks.Observe(ctx, "k") {
-		report(leader, err)
-	}
-
-	setValue := func(_ context.Context, l *client.KeyLock) error { return l.SetValue([]byte("v")) }
-	for value, err := range locks.Watch(ctx, "k") {
-		if err != nil || string(value) == "v" {
-			return err
-		}
-		if err := locks.Do(ctx, "k", client.LockOptions{Mode: client.PW}, setValue); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func TestGoNamesTheVersionThatACallNeeds(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V09.BuildProgram(t)})
-	d.Start()
-	want := "ready\n"
-	for _, call := range []string{"LockDirectory", "InvalidateOnError", "Status", "Observe"} {
-		want += "true " + call + " needs lockfs 0.10 or later; upgrade the daemon\n"
-	}
-	if out := d.MustRunScript(t, "$C client new-calls $M/kept"); out != want {
-		t.Errorf("output = %q, want %q", out, want)
-	}
 }

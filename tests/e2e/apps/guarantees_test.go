@@ -10,7 +10,6 @@ import (
 
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/jvm"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // An entryPoint is one way to take a lock. Each language has a program that runs all of its own:
@@ -30,11 +29,10 @@ import (
 // With "renewing", the lock has a TTL of renewedTTL, which the work keeps renewing. Such work takes
 // 1.5 s to stop, which is more than the notice of an ordinary lock.
 type entryPoint struct {
-	language, name     string
-	isLeader           bool
-	isByPath           bool   // such a call takes no TTL
-	file               string // if not empty, NAME is a directory, and this is the locked file in it
-	needsCurrentDaemon bool   // 0.10 or later, and for Java 0.11
+	language, name string
+	isLeader       bool
+	isByPath       bool   // such a call takes no TTL
+	file           string // if not empty, NAME is a directory, and this is the locked file in it
 }
 
 var entryPoints = []entryPoint{
@@ -56,22 +54,22 @@ var entryPoints = []entryPoint{
 	{language: "go", name: "go-reentrant", isByPath: true},
 	{language: "go", name: "go-slot", file: "1", isByPath: true},
 
-	{language: "python", name: "python-directory", file: ".lock", needsCurrentDaemon: true},
-	{language: "python", name: "python-slots", file: "1", needsCurrentDaemon: true},
-	{language: "python", name: "python-converted", needsCurrentDaemon: true},
-	{language: "python", name: "asyncio-directory", file: ".lock", needsCurrentDaemon: true},
-	{language: "python", name: "asyncio-slots", file: "1", needsCurrentDaemon: true},
-	{language: "python", name: "asyncio-converted", needsCurrentDaemon: true},
-	{language: "node", name: "node-directory", file: ".lock", needsCurrentDaemon: true},
-	{language: "node", name: "node-slots", file: "1", needsCurrentDaemon: true},
-	{language: "node", name: "node-converted", needsCurrentDaemon: true},
-	{language: "go", name: "go-directory", file: ".lock", needsCurrentDaemon: true},
+	{language: "python", name: "python-directory", file: ".lock"},
+	{language: "python", name: "python-slots", file: "1"},
+	{language: "python", name: "python-converted"},
+	{language: "python", name: "asyncio-directory", file: ".lock"},
+	{language: "python", name: "asyncio-slots", file: "1"},
+	{language: "python", name: "asyncio-converted"},
+	{language: "node", name: "node-directory", file: ".lock"},
+	{language: "node", name: "node-slots", file: "1"},
+	{language: "node", name: "node-converted"},
+	{language: "go", name: "go-directory", file: ".lock"},
 	{language: "go", name: "go-slots", file: "1"},
 	{language: "go", name: "go-converted"},
 
-	{language: "java", name: "java-key", needsCurrentDaemon: true},
-	{language: "java", name: "java-async", needsCurrentDaemon: true},
-	{language: "java", name: "java-leader", isLeader: true, needsCurrentDaemon: true},
+	{language: "java", name: "java-key"},
+	{language: "java", name: "java-async"},
+	{language: "java", name: "java-leader", isLeader: true},
 }
 
 const (
@@ -82,7 +80,6 @@ const (
 // A situation is something that happens to all entry points at once.
 type situation struct {
 	cluster harness.ClusterOptions
-	release *released.Version // the version that the holders' daemon starts with, if not this one
 	play    func(*stage)
 
 	// Each log must have these events in this order. The next holder writes "next". A comma
@@ -131,44 +128,23 @@ var situations = map[string]situation{
 		},
 		holder: "told next, told ended:LostError", leader: "told stopped next",
 	},
-	"upgrade": {
-		release: &released.Last,
+	"reload": {
 		play: func(s *stage) {
 			s.hold("plain")
-			s.upgrade()
+			s.daemon.TakeOver()
 			s.finishAfter(2 * time.Second)
 		},
 		holder: "ended:ok", leader: "ended:ok",
 	},
-	"upgrade from 0.9": { // which has no tasks
-		release: &released.V09,
-		play: func(s *stage) {
-			s.hold("plain")
-			s.upgrade()
-			s.finishAfter(2 * time.Second)
-		},
-		holder: "ended:ok", leader: "ended:ok",
-	},
-	"upgrade from 0.8": { // whose locks have no notice
-		release: &released.V08,
-		play: func(s *stage) {
-			s.hold("plain")
-			s.upgrade()
-			s.forEach("$BIN revoke $file")
-		},
-		holder: "told ended:LostError", leader: "told stopped next",
-	},
-	"revocation after waiting through an upgrade": {
-		release: &released.V07,
+	"revocation after waiting through a reload": {
 		play: func(s *stage) {
 			blocker := s.wait("plain")
-			s.upgrade()
+			s.daemon.TakeOver()
 			blocker.Kill()
 			s.queueNextHolders()
 			s.forEach("$BIN revoke $file")
 		},
-		// A 0.7 daemon cannot record in a request that the next holder must wait.
-		holder: "told ended:LostError", leader: "told stopped next",
+		holder: "told next, told ended:LostError", leader: "told stopped next",
 	},
 	"death after a fork": {
 		play: func(s *stage) {
@@ -215,14 +191,6 @@ var situations = map[string]situation{
 		},
 		leader: "told stopped next",
 	},
-	"revocation with a TTL on 0.10": { // which has only a second's notice for such a leader
-		release: &released.V010,
-		play: func(s *stage) {
-			s.leadAndRenew()
-			s.forEach("$BIN revoke $file")
-		},
-		leader: "told next",
-	},
 	"expired TTL": {
 		cluster: harness.ClusterOptions{TTL: time.Hour}, // a successor that waited would never start
 		play: func(s *stage) {
@@ -246,7 +214,7 @@ var situations = map[string]situation{
 	},
 }
 
-// TestGuarantees checks the table of that name in packages.md.
+// TestGuarantees checks the packages' rows of "Who waits after a loss" in guarantees.md.
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3", "node")
@@ -266,6 +234,25 @@ func TestGuarantees(t *testing.T) {
 					s.checkEvents(e, strings.Fields(sequence))
 				}
 			}
+		})
+	}
+}
+
+// Each language runs alone, because one holder that keeps the dead mount in use protects all of them.
+func TestRestartAfterACrashWaitsForHolders(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3", "node")
+	jvm.Need(t)
+	for _, language := range []string{"python", "node", "go", "java"} {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			s := newStage(t, situation{cluster: harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: time.Hour}})
+			e := entryPoint{language: language, name: language + "-key"}
+			s.entryPoints = []entryPoint{e}
+			s.holdAndRenew()
+			s.daemon.Kill()
+			s.daemon.Start()
+			s.checkEvents(e, []string{"told", "stopped", "next"})
 		})
 	}
 }
@@ -296,29 +283,18 @@ type stage struct {
 	logs    string
 	pids    string // separated by spaces
 
-	entryPoints []entryPoint // those that the daemon supports
+	entryPoints []entryPoint // those that take part
 }
 
 func newStage(t *testing.T, situation situation) *stage {
 	t.Helper()
 	harness.NeedMounts(t)
-	s := &stage{t: t, logs: t.TempDir()}
-	for _, e := range entryPoints {
-		if situation.release == nil || *situation.release == released.Last || !e.needsCurrentDaemon {
-			s.entryPoints = append(s.entryPoints, e)
-		}
-	}
-	if situation.release != nil {
-		s.daemon = harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: situation.release.BuildProgram(t)})
-		s.daemon.Start()
-		s.shell = s.daemon.Shell(t)
-	} else {
-		options := situation.cluster
-		options.Hosts = max(options.Hosts, 1)
-		s.cluster = harness.StartCluster(t, options)
-		s.daemon = s.cluster.Hosts[options.Hosts-1]
-		s.shell = s.cluster.Hosts[0].Shell(t)
-	}
+	s := &stage{t: t, logs: t.TempDir(), entryPoints: slices.Clone(entryPoints)}
+	options := situation.cluster
+	options.Hosts = max(options.Hosts, 1)
+	s.cluster = harness.StartCluster(t, options)
+	s.daemon = s.cluster.Hosts[options.Hosts-1]
+	s.shell = s.cluster.Hosts[0].Shell(t)
 	s.forEach("mkdir -p ${file%/*} && : >$log")
 	return s
 }
@@ -344,12 +320,16 @@ func (s *stage) start(behavior string) {
 		"go":     "$C entry-points",
 		"java":   java(s.t, "EntryPoints"),
 	} {
-		command += fmt.Sprintf(" $M/kept %s %s", s.logs, behavior)
+		var names string
 		for _, e := range s.entryPoints {
 			if e.language == language {
-				command += " " + e.name
+				names += " " + e.name
 			}
 		}
+		if names == "" {
+			continue
+		}
+		command += fmt.Sprintf(" $M/kept %s %s%s", s.logs, behavior, names)
 		s.pids += shell.MustRun(fmt.Sprintf("%s >>%s/output 2>&1 & printf '%%s ' $!", command, s.logs))
 	}
 	s.t.Cleanup(func() {
@@ -399,11 +379,6 @@ func (s *stage) awaitWaiters() {
 	for _, e := range s.entryPoints {
 		s.shell.WaitUntil(s.variables(e) + `[ "$(getfattr --only-values -n user.lockfs.waiters $file 2>/dev/null)" = 1 ] || grep -q ended $log`)
 	}
-}
-
-func (s *stage) upgrade() {
-	s.daemon.SetProgram("")
-	s.daemon.TakeOver()
 }
 
 // finishAfter gives the packages some time to report a false loss, and then ends the work.

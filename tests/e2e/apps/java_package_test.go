@@ -7,7 +7,6 @@ import (
 
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/jvm"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // java returns a command that runs one of the programs in the directory java. Options of the JVM may
@@ -22,9 +21,10 @@ const javaProgram = `%s
 import java.nio.file.Files;
 
 public class Example {
-  static void charge(String key, long token) throws Exception {
+  static String charge(String key, long token) throws Exception {
     byte[] holders = (byte[]) Files.getAttribute(Path.of(System.getenv("M"), "orders", key), "user:lockfs.holders");
     System.out.println(key + " " + (token > 0) + " " + new String(holders));
+    return "receipt";
   }
 
   public static void main(String[] args) throws Exception {
@@ -91,7 +91,7 @@ func TestJavaSharesElectionsWithOtherLanguages(t *testing.T) {
 	followers := startFollowers(t, c.Hosts[0], "$M/kept")
 	followers.await("", "jvm:8080:"+strings.TrimSpace(inJava.pids))
 
-	for _, l := range languagesForOldDaemons(t) {
+	for _, l := range languagesExceptJava(t) {
 		rival := startClientsOf(t, c.Hosts[0], []language{l}, "lead $M/kept leader")
 		awaitCandidate()
 		shell.MustRun("$BIN revoke $M/kept/leader")
@@ -104,19 +104,4 @@ func TestJavaSharesElectionsWithOtherLanguages(t *testing.T) {
 	}
 	shell.MustRun("kill " + inJava.pids)
 	followers.await("", "none")
-}
-
-func TestJavaRefusesAnOlderDaemon(t *testing.T) {
-	t.Parallel()
-	client := java(t, "Client")
-	harness.NeedMounts(t)
-	for _, release := range []released.Version{released.V06, released.V010} {
-		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: release.BuildProgram(t)})
-		d.Start()
-		shell := d.Shell(t)
-		for _, locale := range []string{"", "LC_ALL=C.UTF-8 LANGUAGE=de "} {
-			mustFailWith(t, shell, locale+client+" lock $M/orders a 600 / /", "UnsupportedError", "0.11", "upgrade")
-		}
-		shell.MustRun("test ! -e $M/orders")
-	}
 }

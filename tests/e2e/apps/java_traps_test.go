@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/jvm"
 )
 
-// runJavaCheck runs one check of Traps.java or Waiters.java on a new mount.
+// runJavaCheck runs one check of a program such as Traps.java on a new mount.
 func runJavaCheck(t *testing.T, class, check string) {
 	t.Helper()
 	command := java(t, class) + " " + check + " $M/orders"
@@ -71,24 +71,27 @@ func TestJavaTasksOfTheCommonPoolExcludeEachOther(t *testing.T) {
 	runJavaCheck(t, setting+"parallelism=2 "+setting+"maximumSpares=0 CommonPool", "jdk-lock")
 }
 
-// The JVM turns SIGTERM into an orderly exit, which looks to the daemon like a finished holder.
+// The JVM turns SIGTERM into an orderly exit, during which a shutdown hook can still finish a block.
 func TestJavaMarksTheValuesOfBlocksThatAnExitStops(t *testing.T) {
 	t.Parallel()
-	command := java(t, "--add-opens java.base/java.lang=ALL-UNNAMED Exit")
+	command := java(t, "Exit")
 	shell := harness.Start(t, "lock").Shell(t)
-	shell.MustExit(143, command+" $M/orders")
-	for key, want := range map[string]string{
-		"stopped": "valid=0", "stopped-after-renewal": "valid=0", "late-stopped": "valid=0",
-		"finished": "valid=1", "late-finished": "valid=1", "shared": "valid=1",
-	} {
-		shell.MustRun("flock $M/orders/" + key + " true") // This waits for the release.
-		if status := shell.MustRun("cat $M/orders/" + key + "@nl,status"); !strings.Contains(status, want) {
-			t.Errorf("the status of %s is %q, want %s", key, status, want)
+	for _, invalidatesOnError := range []string{"true", "false"} {
+		dir := "$M/" + invalidatesOnError + "/"
+		shell.MustExit(143, command+" "+dir+" "+invalidatesOnError)
+		for key, want := range map[string]string{
+			"stopped": "valid=0", "stopped-after-renewal": "valid=0", "late-stopped": "valid=0",
+			"finished": "valid=1", "late-finished": "valid=1", "shared": "valid=1",
+		} {
+			shell.MustRun("flock " + dir + key + " true") // This waits for the release.
+			if status := shell.MustRun("cat " + dir + key + "@nl,status"); !strings.Contains(status, want) {
+				t.Errorf("the status of %s is %q, want %s", dir+key, status, want)
+			}
 		}
 	}
 }
 
-// The held alias fails while a child that is starting has a copy of the lock's descriptor.
+// A child that is starting closes its copies of the channel's descriptors.
 func TestJavaWritesWhileChildrenStart(t *testing.T) {
 	t.Parallel()
 	runJavaCheck(t, "Traps", "children")
@@ -110,8 +113,8 @@ func TestJavaHearsOfALossWhileAChildCannotStart(t *testing.T) {
 	holder.expect("held", "lost", "started", "ok")
 }
 
-// Java opens files without O_CLOEXEC. The package cannot help that either.
-func TestJavaLockIsKeptOnlyByAChildOfNativeCode(t *testing.T) {
+// Java opens files without O_CLOEXEC. The child outlives both a close and the JVM.
+func TestJavaChildOfNativeCodeKeepsNoLock(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "gcc")
 	traps, dir := java(t, "Traps"), t.TempDir()
@@ -121,8 +124,8 @@ __attribute__((constructor)) static void start(void) { system("sleep 600 >/dev/n
 	shell := harness.Start(t, "lock").Shell(t)
 	shell.MustRun("cd " + dir + "; gcc -w -shared -fPIC -o child.so child.c")
 	shell.MustRun(traps + " native-child $M/orders $PWD/child.so")
-	shell.MustExit(1, "flock -n $M/orders/order true")
-	shell.MustRun("kill $(cat child.pid); flock $M/orders/order true")
+	shell.MustRun("flock -w 60 $M/orders/unclosed true")
+	shell.MustRun("kill $(cat child.pid)")
 }
 
 // Java has an errno only as the C library's text for it, which is translated.
@@ -137,7 +140,7 @@ func TestJavaErrorsInATranslatedLocale(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--drain", "10m", "--max-value", "4096"}})
 	d.Start()
 	shell := d.Shell(t)
-	shell.MustRun("mkdir -p $M/used $M/ephemeral/kept; echo 5 >$M/used/a; setfattr -n user.lockfs.ephemeral -v 1 $M/ephemeral/kept")
+	shell.MustRun("mkdir $M/used; echo 5 >$M/used/a")
 	shell.MustRun(client + " lock $M/orders a 600 / /")
 
 	holder := startClientsOf(t, d, german, "lock $M/orders a 600 / /never")
@@ -145,8 +148,6 @@ func TestJavaErrorsInATranslatedLocale(t *testing.T) {
 	mustFailWith(t, shell, client+" lock $M/orders a 0 / /", "BusyError")
 	mustFailWith(t, shell, client+" lock $M/orders a 0.1 / /", "LockTimeoutError")
 	mustFailWith(t, shell, client+" lock $T/orders a 600 / /", "NotMountedError")
-	mustFailWith(t, shell, client+" lock $M/used a 600 / /", "it has files to keep")
-	mustFailWith(t, shell, client+" lock $M/ephemeral/kept a 600 / /", "cannot keep values")
 	mustFailWith(t, shell, fmt.Sprintf("%s exchange $M/kept a %s", client, strings.Repeat("00", 5000)), "max-value")
 
 	d.Terminate()

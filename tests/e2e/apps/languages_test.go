@@ -25,8 +25,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	harness.Main(m, map[string]harness.Program{
-		"client": runGoClient, "entry-points": runGoEntryPoints, "try-locks": runGoTryLocks, "path-locks": runGoPathLocks,
-		"slots": runGoSlots,
+		"client": runGoClient, "entry-points": runGoEntryPoints, "try-locks": runGoTryLocks, "slots": runGoSlots,
 	})
 }
 
@@ -54,11 +53,10 @@ func python() string { return "env PYTHONPATH=" + top + "/fs/python python3 -B" 
 
 func languages(t *testing.T) []language {
 	t.Helper()
-	return append(languagesForOldDaemons(t), language{"java", java(t, "Client")})
+	return append(languagesExceptJava(t), language{"java", java(t, "Client")})
 }
 
-// languagesForOldDaemons leaves out Java, whose package needs version 0.11.
-func languagesForOldDaemons(t *testing.T) []language {
+func languagesExceptJava(t *testing.T) []language {
 	t.Helper()
 	needPrograms(t, "python3", "node")
 	return []language{
@@ -109,9 +107,11 @@ func startClientsOf(t *testing.T, d *harness.Daemon, chosen []language, command 
 // that a runtime adds to it. On a busy machine, any test that kills a daemon can take that long to
 // restart it.
 var deadMountLines = regexp.MustCompile(
-	`(?m)^(` + javaLogHeading + `)?.*` + deadMountWarning + `.*\n(` + nodeHint + `|` + bunStack + `)?`)
+	`(?m)^(` + javaLogHeading + `)?.*(` + deadMountWarning + `|` + javaMountWarning + `).*\n(` + nodeHint + `|` + bunStack + `)?`)
 
 const (
+	javaMountWarning = "lockfs: still waiting for a mount" // also if the dead mount is gone by then
+
 	javaLogHeading = `.* io\.github\.lockfs\..*\n`
 	nodeHint       = `.*--trace-warnings.*\n`
 	bunStack       = `( +at .*\n)+\n?`

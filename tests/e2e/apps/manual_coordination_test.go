@@ -9,10 +9,10 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-const (
-	coordinationPage = "cmd/manual/coordination.md"
-	sharedSection    = "Open the directories" // its code precedes each of the other examples
-)
+// coordinationPages are the manual's pages whose examples share the code of sharedSection.
+var coordinationPages = []string{"semaphores.md", "leaders.md", "discovery.md", "tenants.md"}
+
+const sharedSection = "Open the directories" // its code precedes each of the other examples
 
 // These templates take the shared code, and then the examples. The program's argument selects one of
 // them. Each function that the page leaves to the application calls the shell function "app", with a
@@ -31,12 +31,14 @@ tenant, order_id, address, replica = "a:b", "7", "web1", "one"
 ship, migrate, call_partner, run_due_jobs = map(app, ["ship", "migrate", "call", "jobs"])
 connect, show, fill_cache, drop_cache = map(app, ["connect", "show", "fill", "drop"])
 roll_back, upgrade_schema = map(app, ["roll-back", "upgrade"])
+serve = app("serve")
+def is_healthy(): return True
 def route_to(addresses): app("route")(" ".join(addresses))
 def configure(host, port): app("configure")(host + b":" + port)
 async def run_next_job(token): run_due_jobs(token)
 %s
 %s`
-	nodeCoordination = `import { spawnSync } from "node:child_process";
+	nodeCoordination = `import { spawn, spawnSync } from "node:child_process";
 const app = (name) => (...args) => {
   const text = String(args.at(-1) ?? "").trim();
   const { status } = spawnSync("bash", ["-c", 'app "$@"', "-", name, text], { stdio: "inherit" });
@@ -46,6 +48,8 @@ const [tenant, orderId, address, replica] = ["a:b", "7", "web1", "one"];
 const [ship, migrate, callPartner, runJobsUntil] = ["ship", "migrate", "call", "jobs"].map(app);
 const [connect, show, fillCache, dropCache] = ["connect", "show", "fill", "drop"].map(app);
 const runNextJob = runJobsUntil;
+const serve = () => new Promise((resolve) => spawn("bash", ["-c", "app serve"], { stdio: "inherit" }).on("exit", resolve));
+const isHealthy = () => true;
 const routeTo = (addresses) => app("route")(addresses.join(" "));
 const configure = (host, port) => app("configure")(host + ":" + port);
 %s
@@ -65,6 +69,8 @@ func migrate(_ context.Context, id string) error { return app("migrate", id) }
 func callPartner(_ context.Context, slot int) error { return app("call", slot) }
 func runJobsUntil(_ context.Context, token uint64) error { return app("jobs", token) }
 var runNextJob = runJobsUntil
+func serve(context.Context) error { return app("serve", "") }
+func checkHealth(context.Context) error { return nil }
 func connect(address string) { app("connect", address) }
 func show(banner string) { app("show", banner) }
 func routeTo(addresses []string) { app("route", strings.Join(addresses, " ")) }
@@ -118,13 +124,10 @@ var coordinationChecks = map[string]coordinationCheck{
 		script: "example",
 		want:   "show []\nshow [sale]\n",
 	},
-	"Register a member": {
-		app: "false",
-		script: `set -m; example & member=$!; disown
-until grep -qs token= web/.lock@nl,values; do kill -0 $member || exit; sleep 0.1; done
-echo "$(cat web/one) $(grep -c ^ttl= ../.lockfs/held/shop/web/one/EX*)"
-kill -- -$member; while [ -e web/one ]; do sleep 0.1; done`,
-		want: "web1 1\n",
+	"Register from an application": {
+		app:    `until grep -qs token= web/.lock@nl,values; do sleep 0.1; done; echo "$1 $(cat web/one)"`,
+		script: "example; while [ -e web/one ]; do sleep 0.1; done",
+		want:   "serve web1\n",
 	},
 	"Follow the members": {
 		app:    `echo "$1 [$2]"; [ -n "$2" ] || exit 3; $BIN revoke web/two >/dev/null`,
@@ -153,19 +156,23 @@ kill -- -$member; while [ -e web/one ]; do sleep 0.1; done`,
 		want:   "['cw'] 0\n",
 	},
 	"Notice unfinished work": {
-		app:    `echo $1; [ -z "$FAIL" ]`,
+		app:    `echo $1; [ "$FAIL$1" != 1upgrade ]`,
 		script: "FAIL=1 example 2>/dev/null || echo failed; example; example",
-		want:   "upgrade\nfailed\nroll-back\nupgrade\nupgrade\n",
+		want:   "roll-back\nupgrade\nfailed\nroll-back\nupgrade\nupgrade\n",
 	},
 }
 
 // A sectionExample is a code block, and the heading above it.
 type sectionExample struct{ heading, code string }
 
-// coordinationExamples returns the page's shared code in one language, and its other examples in order.
+// coordinationExamples returns the pages' shared code in one language, and their other examples in order.
 func coordinationExamples(t *testing.T, language string) (shared string, others []sectionExample) {
 	t.Helper()
-	for _, section := range regexp.MustCompile("\n##+ ").Split(readFile(t, top+"/"+coordinationPage), -1) {
+	var text strings.Builder
+	for _, page := range coordinationPages {
+		text.WriteString(readFile(t, top+"/cmd/manual/"+page))
+	}
+	for _, section := range regexp.MustCompile("\n#+ ").Split(text.String(), -1) {
 		heading, _, _ := strings.Cut(section, "\n")
 		for _, code := range codeBlocks(section, language) {
 			if heading == sharedSection {
@@ -176,7 +183,7 @@ func coordinationExamples(t *testing.T, language string) (shared string, others 
 		}
 	}
 	if shared == "" || len(others) == 0 {
-		t.Fatalf("%s has no %s examples", coordinationPage, language)
+		t.Fatalf("%s have no %s examples", coordinationPages, language)
 	}
 	return shared, others
 }

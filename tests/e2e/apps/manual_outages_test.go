@@ -9,15 +9,17 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-// These templates take the shared code of the page on coordination, and then the examples. Unlike
+// These templates take the shared code of the coordinationPages, and then the examples. Unlike
 // those of TestCoordinationExamples, their functions only print what happens, and a leader works
 // until it is told to stop.
 const (
-	pythonThroughOutages = `import asyncio, sys
+	pythonThroughOutages = `import asyncio, sys, threading
 tenant, address, replica = "acme", "web1", "one"
 def say(*words): print(*words, flush=True)
 def run_due_jobs(token): say("leads", token)
 async def run_next_job(token): say("leads", token); await asyncio.sleep(0.5)
+def serve(): threading.Event().wait()
+def is_healthy(): return True
 def connect(address): say("connects", address)
 def route_to(addresses): say("routes", *addresses)
 def configure(host, port): say("configures", host.decode())
@@ -28,6 +30,8 @@ def show(banner): say("shows", banner)
 const [tenant, address, replica] = ["acme", "web1", "one"];
 const runNextJob = (signal, token) => (console.log("leads " + token), sleep(500, undefined, { signal }));
 const runJobsUntil = async (signal, token) => { for (;;) await runNextJob(signal, token); };
+const serve = () => sleep(3_600_000);
+const isHealthy = () => true;
 const connect = (address) => console.log("connects", address);
 const routeTo = (addresses) => console.log("routes", ...addresses);
 const configure = (host) => console.log("configures " + host);
@@ -48,6 +52,8 @@ func runJobsUntil(ctx context.Context, token uint64) (err error) {
 	for err == nil { err = runNextJob(ctx, token) }
 	return err
 }
+func serve(context.Context) error { time.Sleep(time.Hour); return nil }
+func checkHealth(context.Context) error { return nil }
 func connect(address string) { fmt.Println("connects", address) }
 func routeTo(addresses []string) { for _, address := range addresses { fmt.Println("routes", address) } }
 func configure(host, _ []byte) { fmt.Println("configures", string(host)) }
@@ -66,13 +72,13 @@ panic("no such example")
 // them. The script runs on the healthy host, in the example's own directory of the tree. It makes
 // a change, and waits until the example has reacted in $LOG.
 var endlessExamples = map[string]string{
-	"Elect a leader":              awaitNewTerm,
-	"Replace a leader that hangs": awaitNewTerm,
-	"Follow the leader":           `exec 9<>leaders/scheduler; $BIN value 9 --set web$ROUND; await "connects web$ROUND"`,
-	"Watch a value":               `echo sale$ROUND >settings/banner@ex,create; await "shows sale$ROUND"`,
-	"Register a member":           awaitNewRegistration,
-	"Follow the members":          `mkdir -p web; exec 9<>web/two; $BIN value 9 --set web$ROUND; await "routes web$ROUND"`,
-	"Follow all settings":         `$BIN commit settings host=db$ROUND; await "configures db$ROUND"`,
+	"Elect a leader":               awaitNewTerm,
+	"Replace a leader that hangs":  awaitNewTerm,
+	"Follow the leader":            `exec 9<>leaders/scheduler; $BIN value 9 --set web$ROUND; await "connects web$ROUND"`,
+	"Watch a value":                `echo sale$ROUND >settings/banner@ex,create; await "shows sale$ROUND"`,
+	"Register from an application": awaitNewRegistration,
+	"Follow the members":           `mkdir -p web; exec 9<>web/two; $BIN value 9 --set web$ROUND; await "routes web$ROUND"`,
+	"Follow all settings":          `$BIN commit settings host=db$ROUND; await "configures db$ROUND"`,
 }
 
 const (
@@ -90,7 +96,7 @@ until cd $M/%s/shop && test -d partner; do pause; done 2>/dev/null
 `
 )
 
-// TestCoordinationExamplesOutlastOutages runs the page's leaders and followers in each language,
+// TestCoordinationExamplesOutlastOutages runs the manual's leaders and followers in each language,
 // through a crash, a restart and a partition of their host.
 func TestCoordinationExamplesOutlastOutages(t *testing.T) {
 	t.Parallel()
@@ -118,7 +124,7 @@ func TestCoordinationExamplesOutlastOutages(t *testing.T) {
 			}
 		}
 		if len(headings) != len(endlessExamples) {
-			t.Fatalf("of the endless examples, %s has only %q in %s", coordinationPage, headings, l.name)
+			t.Fatalf("of the endless examples, %s have only %q in %s", coordinationPages, headings, l.name)
 		}
 		writeFile(t, dir+"/"+l.file, fmt.Sprintf(l.template, shared, branches.String()))
 		shell.MustRun(l.build)

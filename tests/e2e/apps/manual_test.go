@@ -30,10 +30,7 @@ func codeBlocks(markdown, language string) (blocks []string) {
 	return blocks
 }
 
-const (
-	manualPage   = "cmd/manual/applications.md"
-	packagesPage = "cmd/manual/packages.md"
-)
+const manualPage = "cmd/manual/applications.md"
 
 // These templates wrap the manual's examples into complete programs. Each defines a function named
 // charge for the examples to call. That function prints three things: the key, whether the fencing
@@ -90,9 +87,11 @@ func TestManualExamples(t *testing.T) {
 		}
 	}
 
-	inPython := examples(t, d, manualPage, "python", 2)
-	for i, want := range []string{charged, ""} {
-		run(python(), "example.py", fmt.Sprintf(pythonProgram, "import lockfs\n"+inPython[i]), want)
+	inPython := examples(t, d, manualPage, "python", 3)
+	for i, outputs := range [][]string{{charged}, {"1\n", "2\n", "3\n"}, {""}} {
+		for _, want := range outputs {
+			run(python(), "example.py", fmt.Sprintf(pythonProgram, "import lockfs\n"+inPython[i]), want)
+		}
 	}
 	inNode := examples(t, d, manualPage, "js", 1)[0]
 	run("node", "example.mjs", fmt.Sprintf(nodeProgram, inNode), charged)
@@ -110,16 +109,16 @@ func TestRecipeForOtherLanguages(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "ruby")
 	d, file := harness.Start(t, "lock"), t.TempDir()+"/recipe.rb"
-	writeFile(t, file, fmt.Sprintf(rubyProgram, examples(t, d, packagesPage, "ruby", 1)[0]))
-	d.MustRunScript(t, "mkdir $M/orders && "+examples(t, d, packagesPage, "sh", 1)[0])
+	writeFile(t, file, fmt.Sprintf(rubyProgram, examples(t, d, manualPage, "ruby", 1)[0]))
+	d.MustRunScript(t, "mkdir $M/orders && "+examples(t, d, manualPage, "sh", 1)[0])
 	if out, want := d.MustRunScript(t, "ruby "+file+" "+vectorsPath()), "lost\n[]\n"; out != want {
 		t.Errorf("the recipe printed %q, want %q", out, want)
 	}
 }
 
 // TestDirectoryOfAnOrdinaryUser checks that an unprivileged user can lock keys in a directory that
-// root has created for that user, as the manual recommends. In a directory that root owns, the
-// client must explain why it fails.
+// root has created for that user, as the manual recommends. That also works in a directory that the
+// user may write, but not set up.
 func TestDirectoryOfAnOrdinaryUser(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -132,10 +131,9 @@ func TestDirectoryOfAnOrdinaryUser(t *testing.T) {
 	}
 	d.MustRunScript(t, "install -d -m 777 $M/of-root")
 	for _, l := range languages(t) {
-		dir := "$M/" + l.name
-		d.MustRunScript(t, fmt.Sprintf(`install -d -o 1000 %s && %s%s lock %[1]s a 60 / / && test -z "$(ls -A %[1]s)"`, dir, asUser, l.client))
-		if out := d.RunScript(t, asUser+l.client+" lock $M/of-root a 60 / /", 0).Out; !strings.Contains(out, "only the directory's owner") {
-			t.Errorf("%s in root's directory printed %q, want advice to chown it", l.name, out)
+		d.MustRunScript(t, "install -d -o 1000 $M/"+l.name)
+		for _, dir := range []string{"$M/" + l.name, "$M/of-root"} {
+			d.MustRunScript(t, fmt.Sprintf(`%s%s lock %s a 60 / / && test -z "$(ls -A %[3]s)"`, asUser, l.client, dir))
 		}
 	}
 }

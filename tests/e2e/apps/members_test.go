@@ -2,7 +2,6 @@ package apps
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // followAllInGo prints each state of a directory as "[KEY=VALUE KEY=VALUE]" or "none", like
@@ -25,9 +23,6 @@ func followAllInGo(locks *client.Locks, args []string) (err error) {
 		err = printStates(locks.WatchAll(context.Background()), func(value []byte) []byte { return value })
 	} else {
 		err = printStates(locks.ObserveAll(context.Background()), func(m client.Leader) []byte { return m.Value })
-	}
-	if errors.Is(err, client.ErrUnsupported) {
-		return fmt.Errorf("UnsupportedError: %w", err)
 	}
 	return err
 }
@@ -50,7 +45,7 @@ func printStates[T any](states func(func(map[string]T, error) bool), valueOf fun
 	return nil
 }
 
-// registerInGo keeps a member with the value "up" registered.
+// registerInGo keeps leading a key with the value "up", which makes it count as a member.
 //
 // Arguments: KEY
 func registerInGo(locks *client.Locks, args []string) error {
@@ -229,8 +224,10 @@ func TestMembersStayListedThroughOutages(t *testing.T) {
 		values.await(survivors)
 		for name, states := range members.takeStates() {
 			states = slices.Compact(states) // the programs print no tokens
-			if len(states) < 3 || !slices.Equal(states[:2], []string{"none", everybody}) {
-				t.Errorf("through a %s, %s printed %q, want none, and then everybody", outage.name, name, states)
+			// A registered member leaves if its host misses a whole TTL, so only the holders are certain.
+			hasHolders := len(states) >= 3 && strings.Contains(states[1], "ghost=up go=up")
+			if !hasHolders || states[0] != "none" {
+				t.Errorf("through a %s, %s printed %q, want none, and then the former members", outage.name, name, states)
 			}
 		}
 	}
@@ -251,7 +248,7 @@ func TestFollowerThatStartsDuringAnOutageWaitsForTheMembers(t *testing.T) {
 	values.await("[setting=1]")
 	// Each follower reads the directory as soon as it has a stream.
 	for _, pid := range strings.Fields(shell.MustRun("jobs -p")) {
-		shell.WaitUntil("ls -l /proc/" + pid + "/fd | grep -q '/web/.lock@events'")
+		shell.WaitUntil("ls -l /proc/" + pid + "/fd | grep -q '/web/.lock@nl,follow='")
 	}
 	shell.MustRun("exec 9<>$M/web/m && $BIN value 9 --set up")
 	members.await("[m=up]")
@@ -265,29 +262,26 @@ func TestFollowerThatStartsDuringAnOutageWaitsForTheMembers(t *testing.T) {
 func TestDirectoryFollowersExplainWhatTheyCannotFollow(t *testing.T) {
 	t.Parallel()
 	programs := memberPrograms(t)
-	current := harness.Start(t, "lock")
+	d := harness.Start(t, "lock")
 	// A NUL takes four bytes in the list.
-	current.MustRunScript(t, `touch $M/file; mkdir -m 700 $M/private; mkdir $M/large; cd $M/large
+	d.MustRunScript(t, `touch $M/file; mkdir -m 700 $M/private; mkdir $M/large; cd $M/large
 for n in $(seq 65); do head -c 65536 /dev/zero >$n; done`)
-	old := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V011.BuildProgram(t)})
-	old.Start()
 
-	const needsUpgrade = "following a directory needs lockfs 0.12 or later"
 	for _, problem := range []struct {
-		daemon    *harness.Daemon
 		user, dir string
 		want      []string
 	}{
-		{current, "", "file", []string{"not a directory; a file is in the place of the directory"}},
-		{current, "", "file/below", []string{"not a directory; a file is in the place of the directory"}},
-		{current, "", "large", []string{"exceed 16 MiB"}},
-		{current, asMember(1000), "private", []string{"this user cannot list the directory", "has mode 0700"}},
-		{old, "", ".", []string{"UnsupportedError: ", needsUpgrade}},
-		{old, "", "missing", []string{"UnsupportedError: ", needsUpgrade}},
+		{"", "file", []string{"not a directory; a file is in the place of the directory"}},
+		{"", "file/below", []string{"not a directory; a file is in the place of the directory"}},
+		{"", "large", []string{"exceed 16 MiB"}},
+		{asMember(1000), "private", []string{"this user cannot list the directory", "has mode 0700"}},
 	} {
 		for name, program := range programs {
 			for _, subject := range []string{"values", "members"} {
-				r := problem.daemon.RunScript(t, fmt.Sprintf("%s%s follow-all $M/%s %s", problem.user, program, problem.dir, subject), 0)
+				if problem.dir == "large" && subject == "members" {
+					continue // it has none
+				}
+				r := d.RunScript(t, fmt.Sprintf("%s%s follow-all $M/%s %s", problem.user, program, problem.dir, subject), 0)
 				for _, want := range problem.want {
 					if r.Code != 1 || strings.Count(r.Out, "\n") != 2 || !strings.Contains(r.Out, want) {
 						t.Errorf("for the %s of %s, %s exited with %d and printed %q, want only an error with %q",

@@ -1,112 +1,93 @@
 package apps
 
 import (
-	"context"
 	"fmt"
-	"log"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
-// releasedLanguages returns the Python and Node.js clients of releases 0.8 and 0.9, with the packages
-// of those releases.
-func releasedLanguages(t *testing.T) (all []language) {
-	t.Helper()
-	needPrograms(t, "python3", "node")
-	for _, release := range []released.Version{released.V08, released.V09} {
-		dir := release.Checkout(t, "fs/python", "fs/node", "tests/e2e/apps")
-		all = append(all,
-			language{"python-" + release.Name, fmt.Sprintf("env PYTHONPATH=%s/fs/python python3 -B %[1]s/tests/e2e/apps/python/client.py sync", dir)},
-			language{"node-" + release.Name, "node " + dir + "/tests/e2e/apps/node/client.mjs"})
-	}
-	return all
-}
-
-func TestReleasedPackagesUseADirectoryWithEmptyFiles(t *testing.T) {
+func TestPackagesRefuseAnIncompleteUpgrade(t *testing.T) {
 	t.Parallel()
-	shell := harness.Start(t, "lock").Shell(t)
-	for _, l := range releasedLanguages(t) {
-		dir := "$M/" + l.name
-		shell.MustRun("mkdir " + dir + "; touch " + dir + "/marker")
-		shell.MustRun(l.client + " lock " + dir + " marker 600 / /")
-		shell.MustRun("test -e " + dir + "/marker; echo paid >" + dir + "/a")
-		shell.MustRun(l.client + " lock " + dir + " a 600 / /")
-	}
+	t.Run("daemon of the last release", func(t *testing.T) {
+		harness.NeedMounts(t)
+		expectRefusal(t, harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.Last.BuildProgram(t)}))
+	})
+	t.Run("format level of the last release", func(t *testing.T) {
+		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
+		d.PrepareOldCluster(released.Last.Level)
+		expectRefusal(t, d)
+	})
 }
 
-// runGoPathLocks waits for the file START, and then locks each path with client.Lock, or with
-// client.LockSlot if it is named "slots". It prints "held", and keeps the locks.
-//
-// Arguments: START PATH…
-func runGoPathLocks(args []string) int {
-	ctx := context.Background()
-	fmt.Println("ready")
-	waitForFile(ctx, args[0])
-	for _, path := range args[1:] {
-		var err error
-		if filepath.Base(path) == "slots" {
-			_, err = client.LockSlot(ctx, path, 1)
-		} else {
-			_, err = client.Lock(ctx, path, client.EX)
-		}
-		if err != nil {
-			log.Fatal(err)
-		}
-	}
-	fmt.Println("held")
-	time.Sleep(time.Hour)
-	return 0
-}
-
-// TestNoticeFollowsTheDaemonsVersion revokes the locks of holders that do not run. If a 0.8 daemon
-// were asked for the notice, it would keep each lock for its session TTL.
-func TestNoticeFollowsTheDaemonsVersion(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	v08, v09 := released.V08.BuildProgram(t), released.V09.BuildProgram(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Program: v09, Args: []string{"--session-ttl", "5m"}})
+func expectRefusal(t *testing.T, d *harness.Daemon) {
 	d.Start()
 	shell := d.Shell(t)
 
-	for _, next := range []struct {
-		name, program string
-		givesNotice   bool
-	}{{"0.8", v08, false}, {"current", "", true}, {"0.9", v09, true}} {
-		start := "$T/reloaded-" + next.name
-		holders := startClientsOf(t, d, languagesForOldDaemons(t), "lock $M/orders $L 600 "+start+" /never")
-		files := []string{"$M/path", "$P/posix-path", "$M/slots/1"}
-		for name := range holders.logs {
-			files = append(files, "$M/orders/"+name)
-		}
-		holders.logs["paths"] = filepath.Join(t.TempDir(), "paths")
-		writeFile(t, holders.logs["paths"], "")
-		holders.pids += shell.MustRun(fmt.Sprintf("$C path-locks %s $M/path $P/posix-path $M/slots >>%s 2>&1 & disown; echo $!", start, holders.logs["paths"]))
-		holders.expect("ready")
+	commands := []string{"LC_ALL=C.UTF-8 LANGUAGE=de " + java(t, "Client") + " lock $M/new/keys a 5 / /"}
+	for _, l := range languages(t) {
+		commands = append(commands, l.client+" lock $M/new/keys a 5 / /", l.client+" lead $M/new/keys a")
+	}
+	for _, program := range memberPrograms(t) {
+		commands = append(commands, program+" follow-all $M/new/keys values", program+" follow-all $M members")
+	}
+	for _, command := range commands {
+		mustFailWith(t, shell, command, "UnsupportedError: ", "upgrade the daemons, and run lockfs upgrade --now")
+	}
+	for _, l := range slotClients(t) {
+		mustFailWith(t, shell, l.client+" try $M/new/slots 1 - 2>&1", "UnsupportedError")
+	}
+	shell.MustRun("test ! -e $M/new")
+}
 
-		d.SetProgram(next.program)
-		d.TakeOver()
-		shell.MustRun("touch " + start)
-		holders.expect("ready", "held")
-		pids := strings.TrimSpace(holders.pids)
-		shell.MustRun("kill -STOP " + pids)
-		for _, file := range files {
-			began := time.Now()
-			shell.MustRun("$BIN revoke " + file + "; $BIN run -w 30 " + file + " true")
-			if waited := time.Since(began); next.givesNotice && waited < time.Second {
-				t.Errorf("with the %s daemon, %s was free after %v, want a second's notice", next.name, file, waited)
-			}
+// The daemon rejects such a path with the errno by which the packages recognize an old daemon.
+func TestPathWithABadAliasIsNotBlamedOnTheDaemon(t *testing.T) {
+	t.Parallel()
+	shell := harness.Start(t, "lock").Shell(t)
+	var commands []string
+	for _, l := range languages(t) {
+		commands = append(commands, l.client+" lock $M/keys@ex,unknown a 5 / /")
+	}
+	for _, program := range memberPrograms(t) {
+		commands = append(commands, program+" follow-all $M/keys@ex,unknown values")
+	}
+	for _, command := range commands {
+		out := shell.MustExit(1, command+" 2>&1")
+		if !strings.Contains(strings.ToLower(out), "invalid argument") || strings.Contains(out, "upgrade") {
+			t.Errorf("%s printed %q, want EINVAL and no advice to upgrade", command, out)
 		}
-		shell.MustRun("kill -KILL " + pids)
 	}
 }
 
-func TestPythonLoadsLocksThatOtherReleasesHavePickled(t *testing.T) {
+// TestPackageOfTheLastReleaseSharesADirectory starts the packages of both versions in either order.
+// Each must keep its own rules: the old one's values go with their lock, and the new one's stay.
+func TestPackageOfTheLastReleaseSharesADirectory(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	shell := harness.Start(t, "lock").Shell(t)
+	const count = ` -c 'import lockfs, sys
+with lockfs.Locks(sys.argv[1], keep_values=sys.argv[1].endswith("kept")).lock(sys.argv[2]) as lock:
+    count = int(lock.value or 0) + 1
+    lock.set_value(b"%d" % count)
+print(count)' `
+	oldPython := "env PYTHONPATH=" + released.Last.Checkout(t, "fs/python") + "/fs/python python3 -B"
+	shell.MustRun(fmt.Sprintf(`old() { %s "$M/$1" ${2:-old}; }; new() { %s "$M/$1" ${2:-new}; }`, oldPython+count, python()+count))
+
+	for script, want := range map[string]string{
+		"old a; new a; old a; new a; ls $M/a":      "1 1 1 2 new",
+		"new b; old b; new b; old b; ls $M/b":      "1 1 2 1 new",
+		"old c-kept n; new c-kept n; old c-kept n": "1 2 3",
+		"new d-kept n; old d-kept n; new d-kept n": "1 2 3",
+	} {
+		if got := strings.Join(strings.Fields(shell.MustRun(script)), " "); got != want {
+			t.Errorf("%s prints %q, want %q", script, got, want)
+		}
+	}
+}
+
+func TestPythonLoadsLocksThatTheLastReleaseHasPickled(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
 	shell := harness.Start(t, "lock").Shell(t)
@@ -120,11 +101,9 @@ pickle.dump(locks, sys.stdout.buffer)' $M/kept >$T/pickle`
 with pickle.load(sys.stdin.buffer).lock("a") as lock:
     assert lock.value == b"paid"' <$T/pickle`
 
-	for _, release := range []released.Version{released.V08, released.V09} {
-		oldPython := "env PYTHONPATH=" + release.Checkout(t, "fs/python") + "/fs/python python3 -B"
-		shell.MustRun(oldPython + dump)
-		shell.MustRun(python() + load)
-		shell.MustRun(python() + dump)
-		shell.MustRun(oldPython + load)
-	}
+	oldPython := "env PYTHONPATH=" + released.Last.Checkout(t, "fs/python") + "/fs/python python3 -B"
+	shell.MustRun(oldPython + dump)
+	shell.MustRun(python() + load)
+	shell.MustRun(python() + dump)
+	shell.MustRun(oldPython + load)
 }

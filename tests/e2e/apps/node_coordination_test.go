@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 func TestNodeCoordination(t *testing.T) {
@@ -39,15 +38,10 @@ func TestNodeConversionGivesUpOnAFrozenDaemon(t *testing.T) {
 	program.expect(append(want, "LostError")...)
 }
 
-func TestNodeNamesTheVersionThatACallNeeds(t *testing.T) {
+func TestNodeLeaderOutlastsALackOfDescriptors(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node")
-	harness.NeedMounts(t)
-	for _, release := range []released.Version{released.V07, released.V09} {
-		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: release.BuildProgram(t)})
-		d.Start()
-		d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/peer.mjs old-daemon $M/orders")
-	}
+	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 256; node "+top+"/tests/e2e/apps/node/no-descriptors.mjs")
 }
 
 func TestNodeSharesAKeyThatItCannotWrite(t *testing.T) {

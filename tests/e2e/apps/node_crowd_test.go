@@ -12,10 +12,10 @@ func TestNodeQueuesItsRequestsInTheDaemon(t *testing.T) {
 	harness.Start(t, "lock").MustRunScript(t, "node "+top+"/tests/e2e/apps/node/crowd.mjs 40 40")
 }
 
-func TestNodeServesMoreRequestsThanItHasDescriptors(t *testing.T) {
+func TestNodeServesMoreRequestsThanItQueuesInTheDaemon(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node")
-	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 256; node "+top+"/tests/e2e/apps/node/crowd.mjs 500 32")
+	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 256; node "+top+"/tests/e2e/apps/node/crowd.mjs 500 256")
 }
 
 func TestNodeServesMoreRequestsThanMayWait(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // startNode starts the Node.js client in the background; see language for its commands.
@@ -19,40 +18,6 @@ func startNode(t *testing.T, d *harness.Daemon, command string) clients {
 	writeFile(t, log, "")
 	d.Shell(t).MustRun(fmt.Sprintf("node %s/tests/e2e/apps/node/client.mjs %s >>%s 2>&1 & true", top, command, log))
 	return clients{t: t, logs: map[string]string{"node": log}}
-}
-
-// TestNodeSuiteWithoutFeeds covers the polling that the package falls back to.
-func TestNodeSuiteWithoutFeeds(t *testing.T) {
-	t.Parallel()
-	fixture.NeedPrograms(t, "node")
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
-	d.Start()
-	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/locks.test.mjs --old-daemon")
-}
-
-func TestNodeHearsOfGrantsAndLossesAcrossVersions(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	old := released.V07.BuildProgram(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: old})
-	d.Start()
-	shell := d.Shell(t)
-
-	const current = ""
-	for _, program := range []string{current, old} {
-		holder := startNode(t, d, "lock $M/orders a 600 / /never")
-		holder.expect("ready", "held")
-		waiter := startNode(t, d, "lock $M/orders a 600 / /")
-		shell.WaitUntil(`[ "$(getfattr --only-values -n user.lockfs.waiters $M/orders/a 2>/dev/null)" = 1 ]`)
-
-		d.SetProgram(program)
-		d.TakeOver()
-		startNode(t, d, "lock $M/orders a 0 / /").expect("ready", "BusyError")
-		shell.MustRun("$BIN revoke $M/orders/a")
-		holder.expect("ready", "held", "LostError")
-		waiter.expect("ready", "held", "released")
-	}
 }
 
 // A successor does not wait for a leader whose lease has expired, so the loss itself is too late.
@@ -75,7 +40,6 @@ func TestNodeStaysIdleAtTheMemoryLimit(t *testing.T) {
 	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/memory-limit.mjs")
 }
 
-// TestFeedSurvivesReload reads the feed itself, because the package would hide its end by polling.
 func TestFeedSurvivesReload(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -124,8 +88,8 @@ func TestTryLockWithAFeedDoesNotWaitInOpen(t *testing.T) {
 	c.Hosts[1].Continue()
 }
 
-// TestWriteWithReplaceStartsANewValue closes the descriptor right after a write, as happens when a
-// Worker is terminated during setValue.
+// TestWriteWithReplaceStartsANewValue closes the descriptor right after a write, as happens when the
+// writer is killed.
 func TestWriteWithReplaceStartsANewValue(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -145,40 +109,6 @@ func TestNodeOutlivesItsWorkingDirectory(t *testing.T) {
 	for _, state := range []string{"warm", "unused", "cold"} {
 		d.MustRunScript(t, "mkdir $T/release && env -C $T/release node "+top+"/tests/e2e/apps/node/deleted-directory.mjs "+state)
 	}
-}
-
-// No successor would wait for a leader that was elected without a feed.
-func TestNodeLeaderOfRelease07CampaignsAgainAfterAnUpgrade(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
-	d.Start()
-	leader := startNode(t, d, "lead $M/leaders a")
-	leader.expect("ready", "leader")
-	d.SetProgram("")
-	d.TakeOver()
-	leader.expect("ready", "leader", "deposed: the daemon was upgraded", "leader")
-}
-
-// The package remembers for a second that a daemon has no feeds. A new leader must not rely on that.
-func TestNodeLeaderHasAFeedRightAfterAnUpgrade(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
-	d.Start()
-	shell := d.Shell(t)
-	shell.MustRun("mkdir $M/kept && exec 9<$M/kept/a@ex,create")
-	leader := startNode(t, d, "lead $M/kept a")
-	shell.WaitUntil(`[ "$(getfattr --only-values -n user.lockfs.waiters $M/kept/a)" = 1 ]`)
-	time.Sleep(time.Second) // until the package has asked the old daemon again
-
-	d.SetProgram("")
-	d.TakeOver()
-	shell.MustRun("exec 9<&-")
-	leader.expect("ready", "leader")
-	time.Sleep(2 * time.Second) // A leader without a feed would step down by then.
-	shell.MustRun("$BIN revoke $M/kept/a")
-	leader.expect("ready", "leader", "deposed: the lock was lost", "leader")
 }
 
 // A container's mount of a subdirectory has no .lockfs.

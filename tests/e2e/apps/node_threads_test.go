@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 func TestNodeSubmitsRequestsFromOneThread(t *testing.T) {
@@ -22,22 +21,4 @@ func TestNodeUsesAHealthyMountBesideAFrozenOne(t *testing.T) {
 	frozen := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, TTL: 5 * time.Minute}).Hosts[0]
 	defer frozen.Continue()
 	healthy.MustRunScript(t, fmt.Sprintf("node %s/tests/e2e/apps/node/frozen-mount.mjs $M %s %d", top, frozen.LockMount, frozen.PID()))
-}
-
-func TestNodeKeepsWorkingAfterADowngrade(t *testing.T) {
-	t.Parallel()
-	needPrograms(t, "node")
-	harness.NeedMounts(t)
-	old := released.V09.BuildProgram(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: old})
-	d.Start()
-	d.SetProgram("")
-	d.TakeOver()
-
-	shell := d.Shell(t)
-	shell.MustRun("node " + top + "/tests/e2e/apps/node/downgrade.mjs & pid=$!")
-	shell.WaitUntil("test -e $T/held")
-	d.SetProgram(old)
-	d.TakeOver()
-	shell.MustRun("touch $T/downgraded; wait $pid")
 }

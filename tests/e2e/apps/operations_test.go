@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // asMember returns a command prefix that runs a command as a member of group 50. The user can read
@@ -107,18 +106,18 @@ func TestTeamSharesADirectoryWithRoot(t *testing.T) {
 
 	shell.MustRun("install -d -m 2775 -g 51 $M/other-team; install -d -m 3770 -g 50 $M/sticky")
 	shell.MustExit(1, asMember(1000)+"$C client lock $M/other-team a 600 / /")
-	shell.MustExit(1, asMember(1000)+"$C client lock $M/sticky a 600 / /")
+	shell.MustRun(asMember(1000) + "$C client lock $M/sticky a 600 / /")
+	shell.MustExit(1, "getfattr -n user.lockfs.ephemeral $M/sticky")
 	shell.MustExit(1, "getfattr -n user.lockfs.ephemeral $M/other-team")
 }
 
-func TestCommandsWarnOfAnUnescapedKey(t *testing.T) {
+func TestCommandsLockTheFileOfAnUnescapedKey(t *testing.T) {
 	t.Parallel()
 	shell := harness.Start(t, "lock").Shell(t)
 	shell.MustRun("$C client lock $M/orders a 600 / /")
-	for _, command := range []string{"run $M/orders/order:7 true", "hold $M/orders/order:7"} {
-		if out := shell.MustRun("$BIN " + command + " 2>&1"); strings.Count(out, "/orders/order%3A7") != 1 {
-			t.Errorf("%s printed %q, want the escaped name once", command, out)
-		}
+	shell.MustRun("$BIN hold -q $M/orders/order:7")
+	for _, l := range languages(t) {
+		mustFailWith(t, shell, l.client+" lock $M/orders order:7 0 / /", "BusyError")
 	}
 	shell.MustRun("$BIN hold --release $M/orders/order:7")
 
@@ -126,7 +125,7 @@ func TestCommandsWarnOfAnUnescapedKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	paths := []string{"$M/order:7", "$M/orders"}
+	paths := []string{"$M/order:7", "$M/orders", "$M/orders/order:7"}
 	for _, v := range vectors {
 		paths = append(paths, "$M/orders/"+v.Name)
 	}
@@ -153,28 +152,10 @@ func TestKilledDaemonLeavesNoFileOfAWaiter(t *testing.T) {
 	d := harness.Start(t, "lock")
 	shell := d.Shell(t)
 	shell.MustRun("$C client lock $M/orders a 600 / /; $BIN hold -q $M/orders")
-	waiter := d.Shell(t).Start("cat $M/orders/key@ex,create")
+	waiter := d.Shell(t).Start("cat $M/orders/key@ex,create,key")
 	shell.WaitUntil("test -e $M/orders/key")
 	d.Kill()
 	waiter.Wait()
 	d.Start()
 	shell.WaitUntil(`test -d $M/orders -a ! -e $M/orders/key`)
-}
-
-func TestPackagesWorkWithRelease07(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
-	d.Start()
-	shell := d.Shell(t)
-	chosen := languagesForOldDaemons(t)
-	leaders := startClientsOf(t, d, chosen, "lead $M/orders $L")
-	leaders.expect("ready", "leader")
-	waiters := startClientsOf(t, d, chosen, "lock $M/orders $L 600 / /")
-	awaitWaitersOf(shell, chosen, "$M/orders", 1)
-	for _, l := range chosen {
-		shell.MustRun("$BIN revoke $M/orders/" + l.name)
-	}
-	waiters.expect("ready", "held", "released")
-	leaders.expect("ready", "leader", "deposed", "leader")
 }

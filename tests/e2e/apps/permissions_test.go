@@ -80,28 +80,43 @@ func TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral(t *testing.T) {
 	shell.MustRun("exec 9>&-; cd /")
 }
 
-func TestDirectoryWithEmptyFilesIsUsedWithAWarning(t *testing.T) {
+func TestKeysLeaveOtherFilesInTheirDirectoryAlone(t *testing.T) {
 	t.Parallel()
-	const warning = "key files will pile up"
 	shell := startSharedMachine(t)
 	for _, l := range languages(t) {
-		for name, access := range map[string]string{"own": "-o 1000", "team": "-m 2770 -g 50"} {
+		for name, access := range map[string]string{"own": "-o 1000", "team": "-m 2770 -g 50", "public": "-m 777"} {
 			dir := "$M/" + l.name + "/" + name
-			lock := asMember(1000) + l.client + " lock " + dir
-			shell.MustRun("install -d " + access + " " + dir + "; touch " + dir + "/worker.lock")
-			for _, start := range []string{"first", "second"} {
-				if out := shell.MustRun(lock + " a 600 / / 2>&1"); strings.Count(out, warning) != 1 {
-					t.Errorf("the %s start in %s printed %q, want one warning", start, dir, out)
-				}
-				shell.MustRun("test -e " + dir + "/a; echo paid >" + dir + "/a")
+			shell.MustRun("install -d " + access + " " + dir + "; cd " + dir + "; touch worker.lock; echo 5 >total; mkdir below; cd /")
+			if out := shell.MustRun(asMember(1000) + l.client + " lock " + dir + " a 600 / / 2>&1"); out != "ready\nheld\nreleased\n" {
+				t.Errorf("%s printed %q in %s", l.name, out, dir)
 			}
-			shell.MustRun("$BIN hold -q " + dir + "/held")
-			mustFailWith(t, shell, lock+" held 0 / /", "BusyError")
+			if files := shell.MustRun("flock " + dir + "/worker.lock true; ls " + dir + " | xargs"); files != "below total worker.lock\n" {
+				t.Errorf("%s has left the files %q in %s", l.name, files, dir)
+			}
 		}
+	}
+}
 
-		// Whoever may not set up a new directory may not set up a used one either.
-		shell.MustRun("install -d -m 777 $M/public; touch $M/public/worker.lock")
-		mustFailWith(t, shell, asMember(1000)+l.client+" lock $M/public a 600 / /", "only the directory's owner")
+func TestWhoeverMayDeleteFilesCanSetADirectoryUpForKeys(t *testing.T) {
+	t.Parallel()
+	shell := startSharedMachine(t)
+	setUp := func(dir, setting string) {
+		shell.MustRun(asMember(1000) + "head -c0 $M/" + dir + "/.lock@nl,async,ephemeral=" + setting)
+	}
+	shell.MustRun("install -d -m 770 -g 50 $M/group; install -d -m 1777 $M/sticky; mkdir $M/roots")
+
+	setUp("group", "keys")
+	shell.MustRun("exec 9<>$M/group/order%3A7@ex,create,key")
+	shell.MustExit(75, "$BIN run -n -E 75 $M/group/order:7 true 9>&-")
+	shell.MustRun("exec 9>&-")
+
+	setUp("group", "1") // as a package of 0.12 does, which may not replace the setting
+	shell.MustRun("test $(getfattr --only-values -n user.lockfs.ephemeral $M/group 2>/dev/null) = keys")
+
+	shell.MustRun("setfattr -x user.lockfs.readerlocks $M")
+	for _, dir := range []string{"sticky", "roots"} {
+		setUp(dir, "keys")
+		mustFailWith(t, shell, "getfattr -n user.lockfs.ephemeral $M/"+dir, "No such attribute")
 	}
 }
 
@@ -134,11 +149,10 @@ func TestTeamCanUseADirectoryThatRootsPackageCreated(t *testing.T) {
 func TestErrorsNameWhatIsInTheWay(t *testing.T) {
 	t.Parallel()
 	shell := startSharedMachine(t)
-	shell.MustRun("mkdir $M/roots; install -d -o 1000 $M/kept $M/used; flock $M/used/a true")
-	shell.MustRun("echo 5 >$M/used/total; echo 5 >$M/kept/plain; echo 5 >$M/kept/shared@ex,create")
+	shell.MustRun("mkdir $M/roots; install -d -o 1000 $M/kept")
+	shell.MustRun("echo 5 >$M/kept/plain; echo 5 >$M/kept/shared@ex,create")
 	for _, l := range languages(t) {
 		lock := asMember(1000) + l.client + " lock "
-		mustFailWith(t, shell, lock+"$M/used a 600 / /", "files to keep", "give the keys a new directory", "(found total)")
 		mustFailWith(t, shell, lock+"$M/roots a 600 / /", "/roots has mode 0755 and owner 0:0", "user 1000", "write the directory")
 		mustFailWith(t, shell, lock+"$M/kept plain 600 / /", "/kept/plain has mode 0644 and owner 0:0", "the key's file")
 		shell.MustRun(lock + "$M/kept shared 600 / /")

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // runPythonScenario runs one scenario of python/runtimes.py.
@@ -38,9 +37,35 @@ func TestPythonSurvivesForksAndShutdown(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
 	d := harness.Start(t, "lock")
-	for _, scenario := range []string{"fork_without_hooks", "after_main_thread", "exit_inside_block"} {
+	for _, scenario := range []string{"fork_without_hooks", "detach", "after_main_thread", "exit_inside_block"} {
 		runPythonScenario(t, d, "python3", scenario+" $M/"+scenario)
 	}
+}
+
+func TestPythonChannel(t *testing.T) {
+	t.Parallel()
+	runPythonTests(t, "test_channel.py")
+}
+
+func TestPythonHoldsMoreKeysThanItHasDescriptors(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	runPythonScenario(t, harness.Start(t, "lock"), "python3", "many_keys $M/orders 3000 256")
+}
+
+func TestPythonLocksThroughAReadOnlyBindMount(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	d, volume := harness.Start(t, "lock"), t.TempDir()
+	d.MustRunScript(t, "mkdir $M/orders && printf 1 >$M/orders/a && mount --bind -o ro $M/orders "+volume)
+	defer d.MustRunScript(t, "umount --lazy "+volume)
+	runPythonScenario(t, d, "python3", "read_only_mount $M/orders "+volume)
+}
+
+func TestPythonLocksAfterAChangeOfUser(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	runPythonScenario(t, harness.Start(t, "lock"), "python3", "change_user $M/orders")
 }
 
 func TestPythonTimeoutExpiresWhileDaemonIsFrozen(t *testing.T) {
@@ -56,15 +81,6 @@ func TestPythonConversionExpiresWhileDaemonIsFrozen(t *testing.T) {
 	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, TTL: 5 * time.Minute}).Hosts[0]
 	runPythonScenario(t, d, "python3", fmt.Sprintf("frozen_conversion $M/orders %d", d.PID()))
 	runPythonScenario(t, d, "python3", fmt.Sprintf("abandoned_conversion $M/orders %d", d.PID()))
-}
-
-func TestPythonNamesTheVersionThatACallNeeds(t *testing.T) {
-	t.Parallel()
-	needPrograms(t, "python3")
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V09.BuildProgram(t)})
-	d.Start()
-	runPythonScenario(t, d, "python3", "older_daemon $M/orders")
 }
 
 func TestPythonCoordination(t *testing.T) {

@@ -1,12 +1,10 @@
 package apps
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // mustFindOnlySlot has each language and the command try the only slot of $M/pool, also in the
@@ -45,7 +43,7 @@ func TestNumberedLocksAreNoSlots(t *testing.T) {
 	}
 }
 
-// An older daemon leaves no record when it lowers the number, only the slots' files.
+// A daemon before 0.12 left no record when it lowered the number, only the slots' files.
 func TestRemovedSlotCountsWithoutARecord(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -79,36 +77,6 @@ func TestSlotHolderCountsAfterTheNumberIsSetAnew(t *testing.T) {
 	s.MustRun("setfattr -x user.lockfs.slots $M/pool")
 	mustFindOnlySlot(t, s, false)
 	s.MustRun("kill $holder; wait $holder || true")
-}
-
-func TestRemovedSlotsWithTheDaemonOf010(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Program: released.V010.BuildProgram(t)})
-	d.Start()
-	holder, caller := d.Shell(t), d.Shell(t)
-	holder.MustRun("$BIN run --slots 3 $M/pool true; $BIN hold $M/pool/2; setfattr -n user.lockfs.slots -v 1 $M/pool")
-	mustFindOnlySlot(t, caller, true)
-	holder.MustRun("exec 9<>$M/pool/3")
-	mustFindOnlySlot(t, caller, false)
-}
-
-// An older host leaves no record when it lowers the number.
-func TestRemovedSlotCountsIfAnOlderHostLowersTheNumber(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1})
-	c.Hosts[1].SetProgram(released.V010.BuildProgram(t))
-	c.Hosts[1].TakeOver()
-	holder, older := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
-	holder.WaitUntil("grep -q version=0.10 $M/.lockfs/hosts/*")
-	holder.MustRun("$BIN run --slots 2 $M/pool true; exec 9<>$M/pool/2")
-	older.WaitUntil("test -e $M/pool/2")
-	older.MustRun("setfattr -n user.lockfs.slots -v 1 $M/pool")
-	holder.WaitUntil("[ $(getfattr --only-values -n user.lockfs.slots $M/pool) = 1 ]")
-	for _, l := range slotClients(t) {
-		c.Hosts[0].Shell(t).MustExit(1, fmt.Sprintf("%s try $M/pool 1 -", l.client))
-	}
 }
 
 // Scripts search the listing for the word slots, or compare it with a dump.

@@ -35,7 +35,7 @@ func TestWorkerOfTheOnlySlotsHolderIsRefused(t *testing.T) {
 	programs := map[string]*harness.Pending{}
 	for _, l := range slotClients(t) {
 		if l.name == "go" {
-			continue // the daemon looks for cycles among tasks only if an alias has named them
+			continue // it cannot tell a worker of the holder from any other goroutine
 		}
 		s := d.Shell(t)
 		s.MustRun("mkdir $M/" + l.name)

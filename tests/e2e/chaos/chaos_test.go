@@ -23,11 +23,10 @@ import (
 	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
+	harness.UseDefaultFence()
 	harness.Main(m, map[string]harness.Program{"work": workProgram})
 }
 
@@ -54,11 +53,7 @@ func TestEveryWorkloadUnderEveryFault(t *testing.T) {
 func runRound(t *testing.T, kind faultKind) {
 	fixture.NeedPrograms(t, "cc")
 	harness.UseOwnSharedMemory(t)
-	founder := ""
-	if kind == needsOldLevel {
-		founder = released.V03.BuildProgram(t)
-	}
-	r := startRound(t, startCluster(t, founder), kind)
+	r := startRound(t, startCluster(t, kind), kind)
 	r.awaitProgress()
 
 	host := int(effort.Seed(t) % uint64(len(r.cluster.Hosts)))
@@ -79,16 +74,19 @@ func runRound(t *testing.T, kind faultKind) {
 	r.finish()
 }
 
-// startCluster starts three hosts. If founder is not empty, it is the path of an older lockfs
-// binary. The cluster is then created with that binary, and its hosts are reloaded into the binary
-// under test.
-func startCluster(t *testing.T, founder string) *harness.Cluster {
+// oldLevel is the format level at which a round of the kind needsOldLevel starts.
+const oldLevel = 3
+
+// startCluster starts three hosts.
+func startCluster(t *testing.T, kind faultKind) *harness.Cluster {
 	c := harness.PrepareCluster(t, harness.ClusterOptions{
 		TTL: sessionTTL, Network: true, Views: []string{"lock", "posix"},
 		Args: func(int, string) []string { return []string{"--insecure", "--op-timeout", opTimeout.String()} },
 	})
+	if kind == needsOldLevel {
+		c.Hosts[0].PrepareOldCluster(oldLevel)
+	}
 	for _, d := range c.Hosts {
-		d.SetProgram(founder)
 		d.ExpectFenceGuard()
 		d.Launch()
 	}
@@ -96,11 +94,5 @@ func startCluster(t *testing.T, founder string) *harness.Cluster {
 		d.WaitReady(limit)
 	}
 	c.WaitForMembers()
-
-	for _, d := range c.Hosts {
-		if d.SetProgram(""); founder != "" {
-			d.TakeOver()
-		}
-	}
 	return c
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// keysDir is the name of the ephemeral directory that the "keys" workload uses.
-const keysDir = "ephemeral"
+// keysDir is the name of the directory that the "keys" workload uses.
+const keysDir = "orders"
 
 // countUnderKey is the lock-per-key workload. It locks and releases a key that has never been used,
 // and then increments the counter while holding the lock on a key that all workers share.
 func countUnderKey(p *process) error {
 	dir := filepath.Join(p.lockDir, keysDir)
-	if err := withFile(fmt.Sprintf("%s/%s-%d@ex,create", dir, p.name, p.steps), unix.O_RDONLY, func(int) error { return nil }); err != nil {
+	if err := withFile(fmt.Sprintf("%s/%s-%d@ex,create,key", dir, p.name, p.steps), unix.O_RDONLY, func(int) error { return nil }); err != nil {
 		return err
 	}
-	return withFile(dir+"/shared@ex,create,ttl=1h,nodlckwt", unix.O_RDONLY, func(key int) error {
+	return withFile(dir+"/shared@ex,create,key,ttl=1h,nodlckwt", unix.O_RDONLY, func(key int) error {
 		return withFile(p.posixPath(), unix.O_RDWR|unix.O_SYNC, func(count int) error { return addOneUnderKey(key, count) })
 	})
 }

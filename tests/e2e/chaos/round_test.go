@@ -83,7 +83,7 @@ func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	for _, w := range works {
 		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
 	}
-	script += fmt.Sprintf("; mkdir keys/%s; : <keys/%[1]s@nl,ephemeral=1", keysDir)
+	script += fmt.Sprintf("; mkdir keys/%s; : <keys/%[1]s@nl,ephemeral=keys", keysDir)
 	if !r.isLevelLow {
 		script += "; setfattr -n user.lockfs.fence -v kill fenced"
 	}

@@ -51,6 +51,7 @@ var works = []work{
 	{name: "run", step: writeUnderRun, rest: restTime, hasJournal: true},
 	{name: outageWork, step: writeThroughOutages, rest: restTime, hasJournal: true},
 	{name: "fenced", step: writeUnderFlock, rest: restTime, hasJournal: true},
+	{name: "default-fence", step: writeUnderFlock, rest: restTime, hasJournal: true},
 	{name: "jobs", step: failJob, rest: 5 * restTime}, // each step starts five processes
 	{name: "holder", step: keepLock, rest: restTime},
 	{name: "members", step: findOwnMember, rest: restTime},

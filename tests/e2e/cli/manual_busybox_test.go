@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-// TestValuesPageWithBusyBox runs the manual's page on values and events with Alpine's basic commands.
+// TestValuesPageWithBusyBox runs the manual's pages on values and events with Alpine's basic commands.
 func TestValuesPageWithBusyBox(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
@@ -24,12 +24,18 @@ func TestValuesPageWithBusyBox(t *testing.T) {
 		fixture.Must(t, os.Symlink(busybox, filepath.Join(dir, command)))
 	}
 
-	p, ok := manualPages(t, "../../../cmd/manual")["values.md"]
-	if !ok {
-		t.Fatal("values.md has no console blocks")
+	pages := manualPages(t, "../../../cmd/manual")
+	for _, name := range []string{"values.md", "notifications.md"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p, ok := pages[name]
+			if !ok {
+				t.Fatalf("%s has no console blocks", name)
+			}
+			p.steps = slices.Insert(p.steps, 0,
+				step{command: "PATH=" + dir + ":$PATH"},
+				step{command: "cat --help 2>&1 | grep -o ^BusyBox", output: []string{"BusyBox"}})
+			runPage(t, p)
+		})
 	}
-	p.steps = slices.Insert(p.steps, 0,
-		step{command: "PATH=" + dir + ":$PATH"},
-		step{command: "cat --help 2>&1 | grep -o ^BusyBox", output: []string{"BusyBox"}})
-	runPage(t, p)
 }

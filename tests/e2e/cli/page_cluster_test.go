@@ -11,12 +11,12 @@ import (
 	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
-// startHTTPCluster starts three voters. The first one serves HTTP.
-func startHTTPCluster(t *testing.T) ([]*daemon, *httpClient) {
+// startHTTPCluster starts three voters. The first one serves HTTP, and gets firstArgs.
+func startHTTPCluster(t *testing.T, firstArgs ...string) ([]*daemon, *httpClient) {
 	t.Helper()
 	network := loopaddr.ReserveNet()
 	bind := func(host int) string { return fmt.Sprintf("%s.%d:%d", network, host, loopaddr.Port) }
-	first, client := startHTTP(t, "--bind", bind(1), "--http", "127.0.0.1:0,0.0.0.0:0")
+	first, client := startHTTP(t, append(firstArgs, "--bind", bind(1), "--http", "127.0.0.1:0,0.0.0.0:0")...)
 	hosts := []*daemon{first}
 	for host := 2; host <= 3; host++ {
 		d := &daemon{dir: t.TempDir(), mounts: t.TempDir(), path: first.path}

@@ -66,6 +66,8 @@ func TestScripts(t *testing.T) {
 			env.Setenv("D", d.point("dlmfs"))
 			env.Setenv("DATA", d.data())
 			env.Setenv("SHELL", "/bin/sh")
+			env.Setenv("LOCKFS_PROTECT_MOUNT_POINT", "false")
+			env.Setenv("LOCKFS_DEFAULT_FENCE", "false") // the scripts have no PID namespace
 			env.Setenv("PUBLIC", bin)
 			env.Setenv("HOSTS", hosts)
 			env.Setenv("EXAMPLES", examples)

@@ -21,10 +21,7 @@ func TestSystemdUnitPreparesTheMountPoint(t *testing.T) {
 	}
 	bin := publicBinary(t)
 	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
-	t.Cleanup(func() {
-		d.kill()
-		_ = exec.Command("chattr", "-i", d.point("lock")).Run()
-	})
+	t.Cleanup(d.kill)
 	for _, end := range []func() error{d.stop, func() error { return d.control("kill", nil) }, d.stop} {
 		for line := range strings.Lines(string(unit)) {
 			command, ok := strings.CutPrefix(line, "ExecStartPre=")

@@ -156,7 +156,7 @@ func TestReadingValuesChangesNothing(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
 	s := d.Shell(t)
-	s.MustRun(`mkdir $M/keys $M/plain $T/part; setfattr -n user.lockfs.ephemeral -v 1 $M/keys; $BIN commit $M/keys a=1; touch $M/file
+	s.MustRun(`mkdir $M/keys $M/plain $T/part; $BIN commit $M/keys a=1; setfattr -n user.lockfs.ephemeral -v 1 $M/keys; touch $M/file
 		exec 8<$M/.lockfs/events`)
 
 	s.MustRun("grep -q 'name=a .* data=1$' $M/keys/.lock@nl,values")

@@ -85,7 +85,10 @@ func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 	t.Log("a drill leaves the old cluster alone")
 	restored.Kill()
 	restored.MustRunScript(t, "rm -r $T/data && $BIN snapshot restore --data-dir $T/data $T/backup")
-	restored.Start()
+	if r := restored.MustRefuse(); r.Code != 65 || !strings.Contains(r.Out, "without --replaces") {
+		t.Errorf("a start next to the old cluster exits with %d: %s", r.Code, r.Out)
+	}
+	restored.Start("--allow-second-cluster")
 	harness.WaitUntil(t, limit, "an old host dials the restored one", func() (string, bool) {
 		log := old[0].Log() + old[1].Log()
 		return log, strings.Contains(log, "no connection: it belongs to cluster")
@@ -146,8 +149,9 @@ func TestRetirementStopsCommandsThatSurviveOutages(t *testing.T) {
 			c.Hosts[2].Kill()
 			restored.Kill()
 			restored.MustRunScript(t, "rm -r $T/data && $BIN snapshot restore --replaces --data-dir $T/data $T/backup")
-			restored.Start()
+			restored.Launch() // it waits for the leases of a host that is still running
 			if test.isRestarted {
+				restored.WaitReady(limit)
 				old.Launch()
 			}
 
@@ -222,7 +226,7 @@ func loseChanges(t *testing.T, absence string) {
 	}
 	rescue := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
 	rescue.MustRunScript(t, "$BIN snapshot restore --data-dir $T/data "+leader.Dir+"/data/diverged.snap")
-	rescue.Start()
+	rescue.Start("--allow-second-cluster")
 	rescue.MustRunScript(t, "grep -x new $M/job")
 
 	t.Log("it joins again as a new host")

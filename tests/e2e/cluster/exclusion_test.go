@@ -103,7 +103,7 @@ func TestExclusion(t *testing.T) {
 // semaphore's files whenever lockfs allows it. Two commands must never run in the same slot.
 func testSlots(t *testing.T, c *harness.Cluster) {
 	work := t.TempDir()
-	// The script passes each `lockfs run` a descriptor on the mount (8<$M), so that it exits if the
+	// The script passes each `lockfs run` a descriptor on the mount (8<$M/.lock), so that it exits if the
 	// daemon dies. `lockfs run` normally waits for a new daemon, but not if it has inherited a
 	// descriptor on a dead mount.
 	const script = `
@@ -111,15 +111,15 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 		over() { [ -e $WORK/stop ] || [ -e $T/killed ]; }
 		for worker in 1 2 3; do
 			until over; do
-				timeout -s KILL 0.0$((RANDOM % 10)) $BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M
-				$BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M
+				timeout -s KILL 0.0$((RANDOM % 10)) $BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M/.lock
+				$BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M/.lock
 			done >/dev/null 2>&1 &
 		done
 		until over || [ -e $WORK/runs ]; do sleep 0.1; done
 		until over; do
 			rm -f $P/sem/1 $P/sem/.queue $P/sem/away || true
 			mv $P/sem/2 $P/sem/away || true
-			! $BIN run --slots 3 $M/sem true 8<$M || echo one of three >>$WORK/wrong
+			! $BIN run --slots 3 $M/sem true 8<$M/.lock || echo one of three >>$WORK/wrong
 		done >/dev/null 2>&1
 		wait`
 

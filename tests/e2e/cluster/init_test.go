@@ -9,7 +9,8 @@ import (
 )
 
 // TestInitSkipsDeadAddresses uses a join list whose first three machines are down. They must
-// neither prevent init from creating a cluster, nor keep the next host from finding it.
+// neither prevent init from creating a cluster if the operator insists, nor keep the next host from
+// finding it.
 func TestInitSkipsDeadAddresses(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Network: true, AwaitInit: true})
@@ -19,7 +20,7 @@ func TestInitSkipsDeadAddresses(t *testing.T) {
 	c.Network.CutPort(4, loopaddr.GossipPort) // the second host must find the first, not the reverse
 	for _, d := range c.Hosts[3:] {
 		d.Launch()
-		d.MustRunScript(t, "$BIN init --timeout 2m --data-dir $T/data")
+		d.MustRunScript(t, "$BIN init --allow-second-cluster --timeout 2m --data-dir $T/data")
 		d.WaitReady(limit)
 	}
 	if first, second := c.Hosts[3].Status()["cluster"], c.Hosts[4].Status()["cluster"]; first != second {

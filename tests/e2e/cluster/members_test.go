@@ -50,7 +50,7 @@ func TestMembers(t *testing.T) {
 	}
 
 	h[1].MustNotBeReady(300 * time.Millisecond)
-	if r := h[1].RunScript(t, `$BIN init --data-dir $T/data`, 0); r.Code != 0 {
+	if r := h[1].RunScript(t, `$BIN init --allow-second-cluster --data-dir $T/data`, 0); r.Code != 0 { // the fourth host is down
 		t.Fatalf("init: %+v", r)
 	}
 	for _, d := range h[:3] {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
@@ -30,4 +31,25 @@ func TestSlowDiskIsNamedOnEveryHost(t *testing.T) {
 		shell.MustRun(`grep -Fx 'lockfs_disk_slow{host="b"} 1' $M/.lockfs/metrics`)
 		harness.WaitUntil(t, limit, "the warning", func() (string, bool) { return d.Log(), strings.Contains(d.Log(), warning) })
 	}
+}
+
+func TestReloadOnASlowDiskLeavesTheOldDaemonRunning(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "strace")
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: 15 * time.Second})
+	slow := c.Hosts[1]
+	shell := slow.Shell(t)
+
+	// Delay the syncs by more than a thirtieth of the TTL.
+	tracer := slow.Shell(t)
+	tracer.Start(fmt.Sprintf("strace -fqq -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=700ms -p %d", slow.PID()))
+	defer tracer.Kill()
+	shell.WaitUntil(`mkdir $M/$RANDOM$RANDOM && $BIN status $M | grep -Eq '^disk-slow +(a, )?b'`)
+
+	if slow.TryTakeOver() || !slow.IsRunning() {
+		t.Fatalf("the old daemon has not kept running:\n%s", slow.Log())
+	}
+	harness.WaitUntil(t, limit, "the reason", func() (string, bool) {
+		return slow.Log(), strings.Contains(slow.Log(), "too slow to reload without losing locks")
+	})
 }

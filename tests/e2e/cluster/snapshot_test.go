@@ -36,7 +36,7 @@ func TestSnapshot(t *testing.T) {
 	newCluster := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})
 	restored := newCluster.Hosts[0]
 	restore := func(from string) harness.Result {
-		return restored.RunScript(t, `$BIN snapshot restore `+from+` --data-dir $T/data`, 0)
+		return restored.RunScript(t, `$BIN snapshot restore --allow-second-cluster `+from+` --data-dir $T/data`, 0)
 	}
 
 	t.Run("damaged", func(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,25 +16,11 @@ import (
 
 var searchTime = flag.Duration("search-time", 0, "generate programs for this long, instead of a fixed number")
 
-// comparedReleases are the releases that have every feature in the grammar.
-var comparedReleases = []released.Version{released.V08, released.V09, released.V010, released.V011}
-
-// recentReleases always run, because each has the correct results for the other's bugs.
-var recentReleases = comparedReleases[len(comparedReleases)-2:]
-
-// selectedReleases leaves the older releases to the longer runs.
-func selectedReleases() []released.Version {
-	if effort.IsShort() {
-		return recentReleases
-	}
-	return released.Select(comparedReleases)
-}
-
 const (
-	programsPerRelease = 250
+	minPrograms = 250
 	// Several programs run in parallel, each in its own directory, because some only wait.
-	workersPerRelease = 3
-	maxFailures       = 20
+	workerCount = 3
+	maxFailures = 20
 
 	// A program that takes longer than dropAfter on the release is taken to wait forever.
 	dropAfter = 2 * time.Second
@@ -43,39 +28,20 @@ const (
 	failAfter = time.Minute
 )
 
-func TestGeneratedProgramsWorkAsWithEarlierReleases(t *testing.T) {
+func TestGeneratedProgramsWorkAsWithTheLastRelease(t *testing.T) {
 	harness.NeedMounts(t)
 	toolsets, seed := installedToolsets(t), effort.Seed(t)
-	earlier := startReleases(t)
-	for _, v := range selectedReleases() {
-		t.Run(v.Name, func(t *testing.T) {
-			t.Parallel()
-			c := &comparison{t: t, release: v, counts: map[string]int{}, reported: map[string]bool{}}
-			c.earlier = earlier
-			c.before = earlier[v]
-			c.after = startPlace(t, "")
-			c.disk = localDisk(t)
-			c.search(seed, toolsets)
-		})
-	}
+	c := &comparison{t: t, counts: map[string]int{}, reported: map[string]bool{}}
+	c.before = startPlace(t, released.Last.BuildProgram(t))
+	c.after = startPlace(t, "")
+	c.disk = localDisk(t)
+	c.search(seed, toolsets)
 }
 
-func startReleases(t *testing.T) map[released.Version]place {
-	places := map[released.Version]place{}
-	for _, v := range slices.Concat(recentReleases, selectedReleases()) {
-		if places[v] == nil {
-			places[v] = startPlace(t, v.BuildProgram(t))
-		}
-	}
-	return places
-}
-
-// comparison runs programs on a release and on this build.
+// comparison runs programs on the last release and on this build.
 type comparison struct {
 	t                   *testing.T
-	release             released.Version
 	before, after, disk place
-	earlier             map[released.Version]place
 
 	mu       sync.Mutex
 	counts   map[string]int  // of programs, by outcome
@@ -95,11 +61,11 @@ func (c *comparison) search(seed uint64, toolsets []toolset) {
 	deadline := time.Now().Add(*searchTime)
 	var started atomic.Uint64
 	var workers sync.WaitGroup
-	for range workersPerRelease {
+	for range workerCount {
 		workers.Go(func() {
 			for c.count(failed) < maxFailures {
 				number := started.Add(1)
-				if number > programsPerRelease && time.Now().After(deadline) {
+				if number > minPrograms && time.Now().After(deadline) {
 					return
 				}
 				random := rand.New(rand.NewPCG(seed, number))
@@ -163,7 +129,7 @@ func (c *comparison) judge(s setting, p program) (outcome string) {
 		return simplerResults.differ()
 	})
 	for _, d := range intendedDifferences {
-		if d.explains(c.release, s, p) && c.isCorrectResult(d, s, p, r.after) {
+		if d.explains(s, p) {
 			return "differed as intended: " + d.name
 		}
 	}
@@ -175,26 +141,9 @@ func (c *comparison) judge(s setting, p program) (outcome string) {
 	}
 	c.t.Errorf("this script differs from %s on a %s mount, with the tools of %s:\n\n%s\n"+
 		"--- with %s\n%s\n--- with this build\n%s\n--- on a local disk, as a hint\n%s",
-		c.release.Name, s.mount, s.tools.name, p.script(),
-		c.release.Name, r.before, r.after, c.disk.run(c.t, s, p.script(), dropAfter))
+		released.Last.Name, s.mount, s.tools.name, p.script(),
+		released.Last.Name, r.before, r.after, c.disk.run(c.t, s, p.script(), dropAfter))
 	return failed
-}
-
-// isCorrectResult reports whether a recent release that lacks the bug gives exactly this result.
-// Without that check, an intended difference would excuse any output of its programs. If both have
-// the bug, there is nothing to compare with.
-func (c *comparison) isCorrectResult(d intendedDifference, s setting, p program, result string) bool {
-	allHaveBug := true
-	for _, v := range recentReleases {
-		if slices.Contains(d.releases, v) {
-			continue
-		}
-		allHaveBug = false
-		if c.earlier[v].run(c.t, s, p.script(), failAfter) == result {
-			return true
-		}
-	}
-	return allHaveBug
 }
 
 // isNewKind reports whether no failure so far had the same mount and traits. Otherwise the commonest

@@ -13,6 +13,7 @@ const (
 	readsOn         traits = 1 << iota // reads from where an open descriptor has stopped
 	readsField                         // reads a byte by its offset
 	readsFromStart                     // reads the whole value through an open descriptor
+	readsByName                        // opens a file and reads it
 	copiesToOutput                     // passes a file to cat(1)
 	usesSize                           // asks for the size, or copies in a way that depends on it
 	replaces                           // gives a file a value that need not start with the old one
@@ -69,11 +70,11 @@ var (
 		{`cat FILE`, copiesToOutput},
 		{`cat <FILE`, copiesToOutput},
 		{`cat FILE | cat`, usesSize},
-		{`head -n 1 FILE`, 0},
+		{`head -n 1 FILE`, readsByName},
 		{`tail -n 1 FILE`, usesSize},
-		{`sort FILE`, 0},
-		{`grep -v two FILE`, 0},
-		{`dd if=FILE bs=3 skip=1`, 0},
+		{`sort FILE`, readsByName},
+		{`grep -v two FILE`, readsByName},
+		{`dd if=FILE bs=3 skip=1`, readsByName},
 		{`wc -c <FILE`, usesSize},
 		{`stat -c %s FILE`, usesSize},
 		{`test -s FILE`, usesSize},

@@ -22,6 +22,22 @@ func TestRevokedHolderIsDeadBeforeTheNextGrant(t *testing.T) {
 	mustContain(t, sh.MustRun(`cat $M/.lockfs/metrics`), "\nlockfs_fence_kills_total 1\n", "\nlockfs_fence_ability{fence=\"kill\"} 1\n")
 }
 
+func TestHolderOnAChannelIsFenced(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	sh.MustRun(`hold_on_channel() {
+			rm -f $T/child
+			(
+				exec 8<$M/kill/.lock@events,feed=$1 9>$M/kill/.lock@nl,feed=$1,dir=1/requests
+				echo lock tag=1 dir=1 name=a ex,create >&9; grep -q ^granted <&8
+				sleep 1000 8<&- 9>&- & echo $! >$T/child; wait
+			) &
+			holder=$!; disown; await test -s $T/child; child=$(<$T/child)
+		}`)
+	sh.MustRun(`hold_on_channel 1; $BIN revoke $M/kill/a && flock $M/kill/a true && gone $holder && gone $child`)
+	sh.MustRun(`hold_on_channel 2; kill -KILL $holder; flock $M/kill/a true && gone $child`)
+}
+
 func TestWritersEndWithAHolderThatIsKilled(t *testing.T) {
 	t.Parallel()
 	cgroup := makeCgroup(t)

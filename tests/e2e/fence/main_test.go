@@ -3,20 +3,38 @@
 package fence
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
-	harness.Main(m, nil)
+	harness.UseDefaultFence()
+	harness.Main(m, map[string]harness.Program{"hold-key": holdKey})
+}
+
+// holdKey locks a key in the directory args[0] with the Go package, prints its PID, and sleeps.
+func holdKey(args []string) int {
+	locks, err := client.OpenLocks(args[0], client.LocksOptions{})
+	if err == nil {
+		err = locks.Do(context.Background(), "k", client.LockOptions{}, func(context.Context, *client.KeyLock) error {
+			fmt.Println(os.Getpid())
+			time.Sleep(1000 * time.Second)
+			return nil
+		})
+	}
+	fmt.Fprintln(os.Stderr, err)
+	return 1
 }
 
 // functions defines the shell functions that this package's tests share.

@@ -35,7 +35,7 @@ var holders = map[string]string{
 func TestNoWriteOfTheOldHolderFollowsOneOfTheNext(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(*testing.T, *harness.Cluster){
-		"cut off": func(_ *testing.T, c *harness.Cluster) { c.Network.CutLink(1) },
+		"partitioned": func(_ *testing.T, c *harness.Cluster) { c.Network.CutLink(1) },
 		"cut off, guard stopped late": func(t *testing.T, c *harness.Cluster) {
 			sh := c.Hosts[1].Shell(t)
 			c.Network.CutLink(1)

@@ -391,6 +391,9 @@ func repeatProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)
 	buf := make([]byte, 65536)
+	if args[2] == "stat" { // a file's size is not cached while a descriptor has yet to read it
+		exitOnError(unix.Close(fd))
+	}
 
 	once := map[string]func() error{
 		"stat": func() error { return unix.Stat(args[0], new(unix.Stat_t)) },

@@ -13,7 +13,7 @@ func TestControlFiles(t *testing.T) {
 	t.Parallel()
 	s := harness.StartHosts(t, 1, neverExpires, "lock")[0].Shell(t)
 	s.MustRun("head -c 200000 /dev/urandom > $M/large")
-	if out := s.MustRun("ls $M/.lockfs; ls $M/.lockfs/hosts"); out != "control\ndeadlocks\ndigest\nevents\nheld\nhistory\nhosts\njobs\nsnapshot\nstatus\nwaiting\nhost1\n" {
+	if out := s.MustRun("ls $M/.lockfs; ls $M/.lockfs/hosts"); out != "control\ndeadlocks\ndigest\nevents\nheld\nhistory\nhosts\njobs\nservices\nsnapshot\nstatus\nwaiting\nhost1\n" {
 		t.Errorf("listing: %q", out)
 	}
 	s.MustRun("grep -qx session=[0-9]* $M/.lockfs/hosts/host1 && ! cat $M/.lockfs/hosts/nobody 2>/dev/null")

@@ -156,8 +156,7 @@ func TestKeyOfRootBelongsToTheDirectorysOwner(t *testing.T) {
 
 func TestNamesThatCannotBeKeys(t *testing.T) {
 	t.Parallel()
-	hosts, s, _ := startKeyHosts(t)
-	hosts[0].RaiseLevel()
+	_, s, _ := startKeyHosts(t)
 	s.MustRun("ln -s elsewhere $P/link; : <$M/.lock@nl,create")
 	for path, want := range map[string]string{
 		"$M/..":                 "Invalid argument",

@@ -27,7 +27,7 @@ func TestHeldAliasInScripts(t *testing.T) {
 		{"value --set", `exec 9<>$F 8>$W; $BIN value 8 --set 1; cat $F`, "1"},
 		{"truncation before the close", `for i in {1..50}; do echo 1 >$F; exec 9<>$F; : >$W; exec 9>&-; cat $F; done`, ""},
 		{"truncation before a write", `exec 9>>$F; for i in {1..50}; do : >$W; echo 1 >&9; grep -qx 1 $F || echo lost; done`, ""},
-		{"renewed TTL", `exec 9<$F@ex,ttl=1h 8>$W; $BIN run --ttl 2h 9; echo 1 >&8; cat $F`, "1"},
+		{"renewed TTL", `exec 9<$F@ex,ttl=1h 8>$W; $BIN run --ttl 2h 9; echo 1 >&8; exec 8>&-; cat $F`, "1"},
 		{"expired TTL", `exec 9<>$F 8>$W; $BIN run --ttl 1ms 9 || true; until flock -n $F true; do :; done; echo 1 >&8 || cat $F`, "100"},
 		{"revoked", `exec 9<>$F 8>$W; rm $M/.lockfs/held/${F##*/}/*; echo 1 >&8 || cat $F; (: >$W) 2>&1 | grep -o Input/output || true`, "100 Input/output"},
 		{"killed writer", `exec 9<>$F; sh -c 'exec >$W; echo 1; kill -9 $$' || true; cat $F; ` + printValid, "100 0"},

@@ -299,7 +299,6 @@ func TestGrantDuringATakeOver(t *testing.T) {
 func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
-	hosts[0].RaiseLevel()
 	kinds := []struct{ file, hold, prepare, wait, release string }{
 		{"opened", "flock %s ex", "", "open f rdonly opened@ex", "close f"},
 		{"flocked", "flock %s ex", "open f rdonly flocked", "flock f ex", "flock f un"},

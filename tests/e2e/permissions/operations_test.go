@@ -336,7 +336,9 @@ func makeFailedRun(a *attempt) {
 	const run = `{"started":"2026-03-01T03:00:00Z","host":"a","state":"failed","ended":"2026-03-01T03:02:00Z","exit":3}`
 	makeJobRecord(a)
 	must(unix.Setxattr(a.setupPath("job"), job.HistoryAttribute, []byte("["+run+"]"), 0))
+	becomeUser(a.owner)
 	must(unix.Setxattr(a.setupPath("job"), job.OutputAttribute, []byte(run+"\nsecret"), 0))
+	becomeUser(root)
 }
 
 // lockOnce opens an alias and closes it.

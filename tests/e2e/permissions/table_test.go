@@ -76,6 +76,7 @@ var operations = []operation{
 	{"create for EX, of an existing file", writers, aliasViews, keeps, nil, open("job@ex,create", read)},
 	{"create for NL", writers, aliasViews, changes, nil, open("new@nl,create", read)},
 	{"create for EX, and write", writers, aliasViews, changes, nil, open("new@ex,create", readWrite, writeValue)},
+	{"create a key that keeps its file, and write", writers, "lock", changes, nil, open("new@ex,create,keep", readWrite, writeValue)},
 	{"create, of a file made since the lookup", writers, "lock", keeps, lookUpBeforeJobExists, reopenFirst},
 	{"create despite a real file of that name", "--y----", "lock", changes, giveFile("new@nl,create"), findsAlias("new@nl,create")},
 	{"get an attribute by an alias with create", readers, aliasViews, keeps, nil, getXattr("job@pr,create")},
@@ -84,11 +85,20 @@ var operations = []operation{
 	{"make a directory ephemeral by an alias", owner, "lock", changes, removeJob, open(".lock@nl,ephemeral=1", read)},
 
 	// Locks of a directory.
-	{"directory's alias for PR", lockers, aliasViews, keeps, nil, open("/DIR@pr", read)},
+	{"directory's alias for CR", lockers, aliasViews, keeps, nil, open("/DIR@cr", read)},
+	{"directory's alias for PR", dirWriters, aliasViews, keeps, nil, open("/DIR@pr", read)},
+	{"directory's alias for PR, with create", dirWriters, "lock", keeps, nil, open("/DIR@pr,create", read)},
+	{"alias of .lock for PR", dirWriters, aliasViews, keeps, nil, open(".lock@pr,async", read)},
+	{"open .lock to read, which takes PR", dirWriters, "dlmfs", keeps, nil, open(".lock", read)},
+	{"flock on .lock, shared", dirWriters, "lock", keeps, nil, open(".lock", read, flock(unix.LOCK_SH))},
+	{"ioctl for PR on a directory", dirWriters, notDlmfs, keeps, nil, open("", read, request(queue.PR, 0))},
+	{"ioctl for CR or else PR on .lock", dirWriters, "lock", keeps, nil, open(".lock", read, request(queue.CR, ioc.AltPR))},
+	{"conversion of a directory to PR", dirWriters, aliasViews, keeps, nil, open("/DIR@cr", read, convert(queue.PR, 0))},
+	{"run -s on a directory", dirWriters, notDlmfs, keeps, nil, command("run", "-s", "./", "true")},
 	{"directory's alias for EX", dirWriters, aliasViews, keeps, nil, open("/DIR@ex", read)},
 	{"open .lock to write", dirWriters, aliasViews, changes, nil, open(".lock", write)},
 	{"ioctl for EX on .lock", dirWriters, "lock", keeps, nil, open(".lock", read, request(queue.EX, 0))},
-	{"flock in tree, shared", lockers, "posix", keeps, nil, open("/.lockfs/tree/DIR/.lock", read, flock(unix.LOCK_SH))},
+	{"flock in tree, shared", dirWriters, "posix", keeps, nil, open("/.lockfs/tree/DIR/.lock", read, flock(unix.LOCK_SH))},
 	{"flock in tree, exclusive", dirWriters, "posix", keeps, nil, open("/.lockfs/tree/DIR/.lock", read, flock(unix.LOCK_EX))},
 
 	// Locks that outlive their process.
@@ -189,7 +199,7 @@ var operations = []operation{
 	{"check the sequencer of no file", allButHidden, all, keeps, nil, checkSequencer("missing")},
 	{"list jobs", readers, all, keeps, makeJobRecord, seesJob},
 	{"list the runs of a job", readers, all, keeps, makeFailedRun, command("jobs", "--history", "./job")},
-	{"print the output of a job", readers, all, keeps, makeFailedRun, command("jobs", "--output", "./job")},
+	{"print the output of a job", owner, all, keeps, makeFailedRun, command("jobs", "--output", "./job")},
 	{"why", allButHidden, "lock", keeps, leaveLock, command("why", "./job")},
 
 	// The daemon.

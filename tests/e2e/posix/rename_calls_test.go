@@ -43,7 +43,9 @@ func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 				fixture.Must(t, err)
 				return slices.ContainsFunc(threads, func(thread os.DirEntry) bool {
 					tid, err := strconv.Atoi(thread.Name())
-					return err == nil && process.IsInRename(uint32(tid))
+					fixture.Must(t, err)
+					isInRename, _ := process.IsInRename(uint32(tid))
+					return isInRename
 				})
 			})
 

@@ -6,21 +6,21 @@ import (
 )
 
 const (
-	backupPage          = "cmd/manual/backup.md"
-	blockingPage        = "cmd/manual/blocking.md"
 	cronPage            = "cmd/manual/cron.md"
 	discoveryPage       = "cmd/manual/discovery.md"
 	fencingPage         = "cmd/manual/fencing.md"
-	locksPage           = "cmd/manual/locks.md"
+	holdsPage           = "cmd/manual/holds.md"
+	notificationsPage   = "cmd/manual/notifications.md"
 	recoveryPage        = "cmd/manual/recovery.md"
 	runningPage         = "cmd/manual/running.md"
+	scriptsPage         = "cmd/manual/scripts.md"
 	troubleshootingPage = "cmd/manual/troubleshooting.md"
 	valuesPage          = "cmd/manual/values.md"
 	viewsPage           = "cmd/manual/views.md"
 )
 
 func safeScriptIsTerminated(s scene) checks {
-	s.faulty.install("job.sh", codeBlock(s.t, cronPage, "#!/bin/sh")+"sleep 1000")
+	s.faulty.install("job.sh", codeBlock(s.t, scriptsPage, "#!/bin/sh")+"sleep 1000")
 	s.faulty.start("job", "./job.sh")
 	s.faulty.awaitOutput("job", "only one host")
 	return checks{during: func() { s.faulty.awaitExit("job", exitLost) }}
@@ -32,10 +32,10 @@ func shellOutlivesItsLocks(s scene) checks {
 	s.faulty.start("flock", "flock /locks/counter sh -c 'echo started; exec sleep 1000'")
 	s.faulty.awaitOutput("flock", "started")
 	s.faulty.run("mkdir /locks/db; exec 7</locks/db@ex 8</locks/report@pr,create")
-	s.faulty.run(consoleCommand(s.t, cronPage, "exec 9<>"))
+	s.faulty.run(consoleCommand(s.t, scriptsPage, "exec 9<>"))
 	s.faulty.run("lockfs token 9 >token; lockfs token 9 --sequencer >sequencer")
 	mustBeLost := func() {
-		s.faulty.fails(consoleCommand(s.t, cronPage, "lockfs value 9"))
+		s.faulty.fails(consoleCommand(s.t, scriptsPage, "lockfs value 9"))
 		s.faulty.fails("lockfs convert 8 ex")
 		s.healthy.exits(1, `lockfs check --mount $M "$(cat sequencer)"`)
 		s.healthy.run("for name in counter db report job; do lockfs run -q /locks/$name true; done")
@@ -53,7 +53,8 @@ func interruptedJobIsNotRetried(s scene) checks {
 	return checks{during: func() {
 		s.faulty.awaitExit("job", exitLost)
 		s.healthy.install("backup", "#!/bin/sh\ntouch repeated")
-		s.healthy.run(line + "; test ! -e repeated")
+		s.healthy.exits(1, line)
+		s.healthy.run("test ! -e repeated")
 		s.healthy.await("lockfs jobs /locks | grep -q '/backup  *interrupted '")
 		s.healthy.exits(1, "lockfs jobs --check /locks")
 		mustContain(s.t, s.healthy.run(cronCommand(s.t, cronPage, "/locks/check")), "/backup", "interrupted")
@@ -152,12 +153,16 @@ func memberRegistersAgain(s scene) checks {
 	s.healthy.awaitState("far", both)
 	return checks{
 		during: func() {
-			s.healthy.awaitState("far", "web2 10.0.0.2:80\n")
+			if s.outage == restart {
+				s.healthy.await("grep -q 'name=web1 .* away=1' /locks/web/.lock@nl,values")
+			} else {
+				s.healthy.awaitState("far", "web2 10.0.0.2:80\n")
+			}
 			s.faulty.awaitOutput("near", "; waiting")
 			calls := s.faulty.run("cat near.calls")
-			s.faulty.awaitOutput("web1", "not listed: ")
+			s.faulty.awaitOutput("web1", "cannot renew: ")
 			s.healthy.start("web3", "exec lockfs register /locks/web/web3 10.0.0.3:80")
-			s.healthy.awaitState("far", "web2 10.0.0.2:80\nweb3 10.0.0.3:80\n")
+			s.healthy.await("grep -qx 'web3 10.0.0.3:80' far.state")
 			s.faulty.prints("cat near.calls", calls)
 		},
 		after: func() {
@@ -169,7 +174,7 @@ func memberRegistersAgain(s scene) checks {
 }
 
 func startInotifywait(s scene, name string) {
-	s.faulty.start(name, strings.Replace(inlineCode(s.t, valuesPage, "inotifywait -m"), "FILE", "/locks/file", 1))
+	s.faulty.start(name, strings.Replace(inlineCode(s.t, notificationsPage, "inotifywait -m"), "FILE", "/locks/file", 1))
 	s.faulty.awaitOutput(name, "Watches established")
 }
 
@@ -195,8 +200,8 @@ func inotifywaitIsSilent(s scene) checks {
 }
 
 func noticeScriptsAfterALoss(s scene) checks {
-	s.faulty.install("await_notice.py", codeBlock(s.t, blockingPage, "# await_notice.py"))
-	s.faulty.install("await_notice.sh", codeBlock(s.t, blockingPage, "# await_notice.sh"))
+	s.faulty.install("await_notice.py", codeBlock(s.t, notificationsPage, "# await_notice.py"))
+	s.faulty.install("await_notice.sh", codeBlock(s.t, notificationsPage, "# await_notice.sh"))
 	s.faulty.run("exec 9<>/locks/a")
 	s.faulty.start("inotify", "bash await_notice.sh blocking")
 	s.faulty.await(`grep -qs ^inotify $(printf '/proc/%s/fdinfo/* ' $(pgrep -f '^inotifywait .*/locks/a'))`)
@@ -241,10 +246,10 @@ func commandsReportTheOutage(s scene) checks {
 }
 
 func historyOutlivesTheDaemon(s scene) checks {
-	s.faulty.run(consoleCommand(s.t, valuesPage, "flock /locks/nightly"))
+	s.faulty.run(consoleCommand(s.t, notificationsPage, "flock /locks/nightly"))
 	s.faulty.await(fmt.Sprintf("grep -q 'released.*/nightly ' %s/data/history", s.faultyDaemon.Dir))
 	return checks{after: func() {
-		s.healthy.await(consoleCommand(s.t, valuesPage, "lockfs events --since") + " | grep -q 'released mode=EX by=b:'")
+		s.healthy.await(consoleCommand(s.t, notificationsPage, "lockfs events --since") + " | grep -q 'released mode=EX by=b:'")
 	}}
 }
 

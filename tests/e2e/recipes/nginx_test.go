@@ -60,11 +60,12 @@ type webSite struct {
 	cluster *harness.Cluster
 	hosts   []*terminal
 	network string // the first three bytes of its loopback addresses
+	list    string // the file with the proxy's servers
 }
 
 const sessionTTL = 10 * time.Second
 
-func startWebSite(t *testing.T) *webSite {
+func startWebSite(t *testing.T, startProxy func(s *webSite, work string)) *webSite {
 	fixture.NeedPrograms(t, "nginx", "curl")
 	s := &webSite{
 		t:       t,
@@ -77,7 +78,10 @@ func startWebSite(t *testing.T) *webSite {
 		term.run("export no_proxy='*'")
 		s.hosts = append(s.hosts, term)
 	}
-	s.startProxy(work)
+	nginx, err := exec.LookPath("nginx")
+	fixture.Must(t, err)
+	s.hosts[0].install("nginx", "#!/bin/sh\nexec "+nginx+` -p $PWD -e stderr -c proxy.conf "$@"`)
+	startProxy(s, work)
 
 	s.hosts[0].run(codeBlock(t, nginxRecipe+"README.md", "install -d"))
 	s.hosts[0].install("server", "#!/bin/sh\nexec nginx -c $PWD/$ADDRESS.conf -g 'master_process off;'")
@@ -97,13 +101,10 @@ func (s *webSite) configure(name, http string) {
 	s.hosts[0].install(name+".conf", text+http+"}")
 }
 
-func (s *webSite) startProxy(work string) {
+func (s *webSite) startNginx(work string) {
 	term := s.hosts[0]
-	nginx, err := exec.LookPath("nginx")
-	fixture.Must(s.t, err)
-	term.install("nginx", "#!/bin/sh\nexec "+nginx+` -p $PWD -e stderr -c proxy.conf "$@"`)
-
-	here := strings.NewReplacer("/etc/nginx", work, "listen ", "listen "+s.network+".9:")
+	s.list = "web.servers"
+	here := strings.NewReplacer("/etc/nginx", work, "/run/nginx.pid", "proxy.pid", "listen ", "listen "+s.network+".9:")
 	s.configure("proxy", here.Replace(codeBlock(s.t, discoveryPage, "# /etc/nginx/conf.d/web.conf")))
 	term.install("write-upstreams", here.Replace(codeBlock(s.t, discoveryPage, "#!/bin/sh")))
 	term.start("nginx", "exec nginx")
@@ -133,7 +134,7 @@ func (s *webSite) awaitListed(hosts ...int) {
 	for _, host := range hosts {
 		addresses = append(addresses, s.address(host))
 	}
-	s.hosts[0].await(`test "$(cut -d ' ' -f 2 web.servers | xargs)" = '` + strings.Join(addresses, " ") + `'`)
+	s.hosts[0].await(`test "$(grep -o '[0-9.]*:8080' ` + s.list + ` | uniq | xargs)" = '` + strings.Join(addresses, " ") + `'`)
 }
 
 // awaitServers is like awaitListed, but also waits until nginx has used each of them.
@@ -142,7 +143,7 @@ func (s *webSite) awaitServers(hosts ...int) {
 	s.awaitListed(hosts...)
 	for _, host := range hosts {
 		harness.WaitUntil(s.t, time.Minute, "nginx uses "+s.address(host), func() (string, bool) {
-			body, err := s.request()
+			body, err := s.request(http.MethodGet)
 			return fmt.Sprint(body, err), body == s.address(host)
 		})
 	}
@@ -151,13 +152,17 @@ func (s *webSite) awaitServers(hosts ...int) {
 // awaitMember waits until a host's replica is registered, as that host sees it.
 func (s *webSite) awaitMember(host int) {
 	s.t.Helper()
-	s.hosts[host].await("grep -q 'name=" + harness.HostName(host) + " .* token=' /locks/web/.lock@nl,values")
+	s.hosts[host].await("grep -q 'name=" + harness.HostName(host) + " .* token=[0-9]* data=' /locks/web/.lock@nl,values")
 }
 
 var webClient = http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
 
-func (s *webSite) request() (body string, err error) {
-	response, err := webClient.Get("http://" + s.network + ".9:8000/")
+func (s *webSite) request(method string) (body string, err error) {
+	request, err := http.NewRequestWithContext(s.t.Context(), method, "http://"+s.network+".9:8000/", nil)
+	if err != nil {
+		return "", err
+	}
+	response, err := webClient.Do(request)
 	if err != nil {
 		return "", err
 	}
@@ -180,7 +185,8 @@ func (s *webSite) mustServeDuring(name string, fault func()) {
 	sending.Go(func() {
 		for ticks := time.Tick(10 * time.Millisecond); count == 0 || ctx.Err() == nil; <-ticks {
 			count++
-			if _, err := s.request(); err != nil {
+			method := []string{http.MethodGet, http.MethodPost}[count%2]
+			if _, err := s.request(method); err != nil {
 				failures = append(failures, err)
 			}
 		}
@@ -217,7 +223,7 @@ func (s *webSite) loseQuorum() {
 
 func TestNginxFailsNoRequest(t *testing.T) {
 	t.Parallel()
-	s := startWebSite(t)
+	s := startWebSite(t, (*webSite).startNginx)
 	s.mustServeDuring("a lost quorum", func() {
 		s.loseQuorum()
 		s.awaitServers(0, 1, 2)
@@ -238,7 +244,32 @@ func TestNginxFailsNoRequest(t *testing.T) {
 		}
 		s.awaitServers(0, 1, 2)
 	})
-	s.mustServeDuring("a replica's orderly stop", func() {
+	s.mustServeThroughChanges("write-upstreams")
+
+	t.Log("nginx rolls a reload back")
+	s.mustApplyAfterAFailedReload("nginx has not loaded", "cp proxy.conf good.conf; sed -i 's/listen /listen "+s.address(0)+"; &/' proxy.conf", "cp good.conf proxy.conf")
+}
+
+// mustServeThroughChanges stops daemons and a replica, and feeds bad lists to the proxy's script.
+func (s *webSite) mustServeThroughChanges(script string) {
+	s.mustServeDuring("clean stops of two daemons", func() {
+		for _, d := range s.cluster.Hosts[1:] {
+			d.Terminate()
+			d.WaitExit(time.Minute)
+		}
+		s.hosts[0].await("grep -qx state=lost $M/.lockfs/status")
+		s.awaitServers(0, 1, 2)
+		for _, d := range s.cluster.Hosts[1:] {
+			d.Start()
+		}
+		s.cluster.WaitForMembers()
+		for host := range s.hosts {
+			s.awaitMember(host)
+		}
+		s.awaitServers(0, 1, 2)
+	})
+	s.mustServeDuring("a commit above the replicas, and one's orderly stop", func() {
+		s.hosts[0].run("lockfs commit /locks color=red")
 		s.hosts[1].run("kill ${pid[" + replicaName(1) + "]}")
 		s.hosts[1].awaitExit(replicaName(1), 0)
 		s.awaitServers(0, 2)
@@ -246,17 +277,32 @@ func TestNginxFailsNoRequest(t *testing.T) {
 		s.awaitServers(0, 1, 2)
 	})
 	s.mustServeDuring("members with bad addresses, and then an empty list", func() {
-		term := s.hosts[0]
-		out := term.run(`printf 'x 10.0.0.256:80\ny 10.0.0.1:65536\nz 10.0.0.1:80 down\n' | write-upstreams 2>&1; write-upstreams </dev/null`)
-		mustContain(t, out, "skipping x 10.0.0.256:80: ", "skipping y ", "skipping z ")
+		for _, value := range []string{
+			"10.0.0.256:80", "10.0.0.1:65536", "10.0.0.1:80 down", "10.0.0.1:0", "010.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80",
+		} {
+			mustContain(s.t, s.hosts[0].run("echo x "+value+" | "+script+" 2>&1"), "skipping x "+value+": ")
+		}
+		s.hosts[0].run(script + " </dev/null")
 		s.awaitServers(0, 1, 2)
 	})
+}
+
+// mustApplyAfterAFailedReload adds a replica while the proxy cannot be reloaded.
+func (s *webSite) mustApplyAfterAFailedReload(message, cause, fix string) {
+	s.hosts[1].run("kill ${pid[" + replicaName(1) + "]}")
+	s.hosts[1].awaitExit(replicaName(1), 0)
+	s.awaitServers(0, 2)
+	s.hosts[0].run(cause)
+	s.startReplica(1)
+	s.hosts[0].awaitOutput("upstreams", message)
+	s.hosts[0].run(fix)
+	s.awaitServers(0, 1, 2)
 }
 
 // TestFailedReplicasLeaveNginx logs how long each takes, including the script.
 func TestFailedReplicasLeaveNginx(t *testing.T) {
 	t.Parallel()
-	s := startWebSite(t)
+	s := startWebSite(t, (*webSite).startNginx)
 	mustLeave := func(name string, host int, fault func()) {
 		start := time.Now()
 		fault()

@@ -18,8 +18,8 @@ func TestRecipesThroughALostQuorum(t *testing.T) {
 	work := newWorkDirectory(t)
 	term := openTerminal(t, survivor, work)
 
-	term.run(consoleCommand(t, locksPage, "lockfs hold /locks/freeze"))
-	term.run(consoleCommand(t, locksPage, "lockfs run --persistent /locks/volume"))
+	term.run(consoleCommand(t, holdsPage, "lockfs hold /locks/freeze"))
+	term.run(consoleCommand(t, holdsPage, "lockfs run --persistent /locks/volume"))
 	term.install("job", endlessJob)
 	term.start("long", "exec "+strings.Replace(consoleCommand(t, runningPage, "lockfs run --max-outage"), "echo backing up", "job", 1))
 	term.awaitOutput("long", "started")
@@ -50,15 +50,15 @@ func TestRecipesThroughALostQuorum(t *testing.T) {
 	term.run("grep '/check-jobs  *overdue' posted")
 
 	restored := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
-	term.run("lockfs snapshot restore locks.snap --data-dir " + restored.Dir + "/data")
+	term.run("lockfs snapshot restore --allow-second-cluster locks.snap --data-dir " + restored.Dir + "/data")
 	restored.Start()
 	term = openTerminal(t, restored, work)
 	term.prints("cat /locks/value", "kept\n")
 	mustHaveOrphans(term)
 	term.run("lockfs why /locks/backup | grep 'for another 1[0-9]m'")
 	term.exits(exitBusy, "lockfs run -n /locks/backup true")
-	term.run(inlineCode(t, backupPage, "lockfs revoke --force") + " /locks/backup; lockfs run -w 60 /locks/backup true")
-	term.run(consoleCommand(t, locksPage, "lockfs run --adopt /locks/volume"))
+	term.run(inlineCode(t, recoveryPage, "lockfs revoke --force") + " /locks/backup; lockfs run -w 60 /locks/backup true")
+	term.run(consoleCommand(t, holdsPage, "lockfs run --adopt /locks/volume"))
 }
 
 // mustHaveOrphans checks that the hold and the persistent lock are still in place.

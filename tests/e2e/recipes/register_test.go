@@ -1,6 +1,8 @@
 package recipes
 
 import (
+	"fmt"
+	"os"
 	"testing"
 	"time"
 
@@ -60,13 +62,44 @@ func TestRegisterLeavesBeforeItForwardsSIGTERM(t *testing.T) {
 		trap 'echo "stopped with [$(members /locks/web)]"; exit 7' TERM
 		echo started
 		while :; do sleep 0.05; done`)
-	term.start("a", "exec lockfs register /locks/web/a 1 -- server")
+	term.start("a", "exec env --default-signal=HUP lockfs register /locks/web/a 1 -- server") // even under nohup(1)
 	term.awaitOutput("a", "started")
 	term.awaitMembers("a=1")
 	term.run("kill -HUP ${pid[a]}")
 	term.awaitOutput("a", "reloaded with [a=1]")
 	term.run("kill ${pid[a]}")
 	mustContain(t, term.awaitExit("a", 7), "stopped with []")
+}
+
+func TestServerKeepsServingUntilTheDelayEnds(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.install("server", trappingServer)
+	term.start("a", "exec lockfs register --stop-delay 1h /locks/web/a 1 -- server")
+	term.awaitOutput("a", "started")
+	term.awaitMembers("a=1")
+	term.run("kill ${pid[a]}")
+	term.awaitMembers("")
+	term.run("kill -USR1 ${pid[a]}") // would be forwarded after SIGTERM
+	term.awaitOutput("a", "got USR1")
+	term.run("! grep 'got TERM' a.out && kill ${pid[a]}")
+	term.awaitOutput("a", "got TERM")
+	term.run("touch finish")
+	term.awaitExit("a", 7)
+}
+
+// Each check takes its result from a pipe, and records whether the member is listed.
+func TestMemberLeavesAfterSeveralFailuresInARow(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.run("mkfifo results; exec 7<>results")
+	term.install("check", "#!/bin/sh\nread -r code <&7; members /locks/web >>seen; exit $code")
+	term.start("a", "exec lockfs register --check check --failures 3 --ttl 20s /locks/web/a 1")
+	term.run("echo 0 >&7")
+	term.awaitMembers("a=1")
+	term.run(`: >seen; printf '%s\n' 1 1 0 1 1 1 >&7`)
+	term.awaitMembers("")
+	term.prints("grep -c a=1 seen", "6\n")
 }
 
 func TestRegisterDeliversSIGINTOnce(t *testing.T) {
@@ -183,6 +216,11 @@ func TestOnlyLiveMembersAreListed(t *testing.T) {
 	term.awaitOutput("third", "started")
 	term.awaitOutput("third", "the name is taken by ")
 	term.run("kill ${pid[new]}")
+
+	t.Log("register does not erase a value that belongs to no term")
+	term.awaitOutput("third", "the name has a stored value")
+	term.prints("cat /locks/web/one", "10.0.0.1:80")
+	term.run(": >/locks/web/one")
 	term.awaitState("first", "one 10.0.0.3:80\nother 0\n")
 }
 
@@ -193,7 +231,7 @@ func TestMemberIsListedWhileItsCheckPasses(t *testing.T) {
 	term.install("job", endlessJob)
 	term.start("a", "exec lockfs register --check check --ttl 2s /locks/web/a 1 -- job")
 	term.awaitOutput("a", "not listed: the check failed (exit status 1): cat: healthy")
-	term.run("test ! -e /locks/web/a; touch healthy")
+	term.run("test ! -s /locks/web/a; touch healthy")
 	term.awaitMembers("a=1")
 
 	for _, fault := range []struct{ cause, fix string }{
@@ -228,19 +266,102 @@ func TestMemberRegistersAgainAfterLosingItsLock(t *testing.T) {
 	term.run("kill -9 ${pid[a]}")
 	term.awaitExit("a", exitKilled)
 	term.awaitMembers("")
-	term.run("touch finish; ! grep got a.out")
+	term.run("! grep got a.out")
 }
 
-func TestRegisterSaysThatItWaitsBehindACommit(t *testing.T) {
+func TestMembersAndDirectoryLocksIgnoreEachOther(t *testing.T) {
 	t.Parallel()
 	_, term := startOneHost(t)
 	term.start("a", "exec lockfs register /locks/web/a 1")
 	term.awaitMembers("a=1")
-	term.start("commit", "exec lockfs commit /locks/web static=3")
-	term.await("grep -q '^file .*waiters=1' /locks/web/.lock@nl,status")
+	term.run("lockfs commit /locks/web static=3 && lockfs commit /locks color=red")
+	mustContain(t, term.run("! lockfs commit /locks/web static=4 a=2 2>&1"), "a file is a member")
+	term.prints("cat /locks/web/static /locks/web/a", "31")
 
+	term.install("job", endlessJob)
+	term.start("backup", "exec lockfs run /locks/web -- job")
+	term.awaitOutput("backup", "started")
 	term.start("b", "exec lockfs register /locks/web/b 2")
-	term.awaitOutput("b", "not listed: its request is waiting")
-	term.run("kill ${pid[commit]}")
 	term.awaitMembers("a=1\nb=2")
+}
+
+func TestMemberStaysListedThroughItsDaemonsRestartAndReload(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1})
+	work, d := newWorkDirectory(t), c.Hosts[1]
+	follower, term := openTerminal(t, c.Hosts[0], work), openTerminal(t, d, work)
+	const isPresent = "grep 'name=a .* token=' /locks/web/.lock@nl,values | grep -v away="
+	term.start("a", "exec lockfs register /locks/web/a 1")
+	follower.await(isPresent)
+	follower.start("list", "exec lockfs watch --members /locks/web")
+	follower.awaitOutput("list", "a 1")
+
+	before := follower.run(isPresent)
+	d.TakeOver()
+	c.Hosts[0].TakeOver()
+	follower.prints(isPresent, before)
+
+	d.Terminate()
+	d.WaitExit(time.Minute)
+	follower.await("grep 'name=a .* away=1' /locks/web/.lock@nl,values")
+	follower.run("grep -q '^file .* holders=0' /locks/web/a@nl,status")
+	term.awaitOutput("a", "cannot renew: ")
+	d.Start()
+	follower.await(isPresent)
+	follower.prints("cat list.out", "a 1\n\n")
+
+	term.run("kill -9 ${pid[a]}")
+	follower.await("test $(wc -l <list.out) = 3 && test ! -e /locks/web/a")
+}
+
+func TestCachedLocksDoNotKeepAMemberFromItsName(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1})
+	work := newWorkDirectory(t)
+	terms := []*terminal{openTerminal(t, c.Hosts[0], work), openTerminal(t, c.Hosts[1], work)}
+	terms[0].run("mkdir /locks/web && touch /locks/web/a")
+	for i, term := range terms {
+		name := fmt.Sprint("reader", i)
+		term.start(name, "until [ -e finish ]; do cat /locks/web/a@pr,wait=0 && echo read; sleep 0.3; done")
+		term.awaitOutput(name, "read")
+	}
+	terms[0].start("a", "exec lockfs register /locks/web/a 1")
+	terms[0].await("grep -q token= /locks/web/.lock@nl,values")
+	terms[0].run("touch finish")
+}
+
+func TestMemberBelongsToTheUserWhoOpenedIt(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	const asOther = "setpriv --reuid 1000 --regid 1000 --clear-groups "
+	if os.Geteuid() != 0 {
+		t.Skip("changing the user needs root")
+	}
+	term.run("mkdir /locks/web && exec 9>/locks/web/.lock@nl,member=1/a && printf 'up data=1' >&9")
+	term.run(asOther + "sh -c 'echo leave >/locks/web/.lock@nl,member=1/a' 9>&-")
+	mustContain(t, term.run("! "+asOther+"bash -c 'printf \"up data=2\" >/locks/web/.lock@nl,member=1/a' 2>&1"), "Permission denied")
+	term.prints("touch /locks/barrier; cat /locks/web/a", "1")
+
+	term.run(asOther + "printf 'failing data=1' >&9")
+	term.await("test ! -s /locks/web/a")
+	t.Log("it does not return to a directory that has been moved")
+	term.run("mv /locks/web /locks/old")
+	mustContain(t, term.run("! printf 'up data=1' 2>&1 >&9"), "No such file")
+}
+
+func TestMemberThatDoesNotRenewLeavesTheListEvenAfterAReload(t *testing.T) {
+	t.Parallel()
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1}).Hosts[0]
+	term := openTerminal(t, d, newWorkDirectory(t))
+	term.run("mkdir /locks/web && exec 9>/locks/web/.lock@nl,member=1/a")
+	for _, request := range []string{"up", "up data=", "down data=1", "up ttl=0 data=1", "up ttl=x data=1"} {
+		mustContain(t, term.run("! printf '"+request+"' 2>&1 >&9"), "Invalid argument")
+	}
+
+	term.run("printf 'up ttl=3s data=1' >&9")
+	d.TakeOver()
+	term.await("test -e /locks/web/a && test ! -s /locks/web/a")
+	term.prints("printf 'up data=2' >&9 && cat /locks/web/a", "2")
+	term.run("echo leave >&9")
+	term.await("test ! -e /locks/web/a")
 }

@@ -21,9 +21,14 @@ func TestWatchCreatesNothing(t *testing.T) {
 	}
 	for name, arguments := range watches {
 		term.follow(name, arguments)
+	}
+	for _, name := range []string{"directory2", "list2"} {
 		term.awaitState(name, "")
 	}
-	term.awaitOutput("directory", "it does not exist")
+	for _, name := range []string{"file", "directory", "list", "file2"} {
+		term.awaitOutput(name, "it does not exist")
+		term.run("test ! -e " + name + ".calls")
+	}
 	term.prints("ls -A /locks /locks/empty | grep -v :; getfattr --absolute-names -d /locks/empty | grep ephemeral || true", "empty\n\n")
 
 	term.run("mkdir /locks/new; lockfs commit /locks/new a=1 b=2; echo 3 >/locks/empty/a")
@@ -31,7 +36,7 @@ func TestWatchCreatesNothing(t *testing.T) {
 	term.awaitState("directory", "a 1\nb 2\n")
 	term.awaitState("file2", "a 3\n")
 	term.awaitState("directory2", "a 3\n")
-	term.prints("cat /locks/empty/a@pr; ls /locks/empty; cat list.state list2.state", "3\na\n")
+	term.prints("cat /locks/empty/a@pr; ls /locks/empty; cat list2.state", "3\na\n")
 
 	t.Log("the file is replaced, and then the directory")
 	term.run("sed -i s/1/4/ /locks/new/a")
@@ -39,6 +44,22 @@ func TestWatchCreatesNothing(t *testing.T) {
 	term.run("mv /locks/new /locks/old; mv /locks/empty /locks/new")
 	term.awaitState("file", "a 3\n")
 	term.awaitState("directory", "a 3\n")
+
+	t.Log("a path that has existed counts as empty")
+	term.run("rm -r /locks/new")
+	term.awaitState("file", "")
+	term.awaitState("directory", "")
+}
+
+func TestWatchOnce(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.run("mkdir /locks/d; lockfs commit /locks/d a=1 b=2")
+	term.prints("lockfs watch --once /locks/d", "a 1\nb 2\n")
+	term.prints("lockfs watch --once --members /locks/d", "")
+	term.exits(3, "lockfs watch --once /locks/d/a -- sh -c 'cat >>got; exit 3'")
+	mustContain(t, term.exits(66, "lockfs watch --once /locks/typo -- sh -c 'echo wiped >got'"), "does not exist")
+	term.prints("cat got", "a 1\n")
 }
 
 func TestWatchFollowsALinkIntoTheMount(t *testing.T) {
@@ -47,8 +68,8 @@ func TestWatchFollowsALinkIntoTheMount(t *testing.T) {
 	term.run("ln -s /locks/d/a inner; ln -s inner leader; ln -s /locks/d settings")
 	term.follow("file", "leader")
 	term.follow("directory", "settings/")
-	term.awaitState("file", "")
-	term.awaitState("directory", "")
+	term.awaitOutput("file", "it does not exist")
+	term.awaitOutput("directory", "it does not exist")
 	term.run("mkdir /locks/d; echo 1 >/locks/d/a")
 	term.awaitState("file", "leader 1\n")
 	term.awaitState("directory", "a 1\n")
@@ -125,7 +146,7 @@ func TestWatchStopsWhileItsDaemonIsFrozen(t *testing.T) {
 	term.run("mkdir /locks/d; echo 1 >/locks/d/a")
 	names := []string{"w1", "w2", "w3", "w4"} // it is chance which thread calls the daemon
 	for _, name := range names {
-		term.start(name, "exec lockfs watch /locks/d -- apply")
+		term.start(name, "exec lockfs watch /locks/d/a -- apply")
 		term.awaitOutput(name, "a 1")
 	}
 	term.run("mkfifo frozen")

@@ -22,10 +22,10 @@ func TestRequestThatADrainRefusesCreatesNoFile(t *testing.T) {
 	a.MustReturn("ok", "open f rdonly web/background@ex,create,async,background")
 	a.MustReturn("[err hup]", "poll f err -1")
 	shell.MustExit(65, "$BIN run $M/web/run true")
+	shell.MustExit(1, "touch $M/web/touched")
 
 	// An open that requests no lock still creates its file.
 	if event := shell.MustRun("touch $P/web/unlocked; head -n 1 <&8"); !strings.HasSuffix(strings.TrimSpace(event), "path=/web/unlocked") {
 		t.Errorf("the first event is %q", event)
 	}
-	shell.MustRun("touch $M/web/touched; test -e $M/web/touched") // it needs no lock either
 }

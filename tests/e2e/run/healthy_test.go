@@ -84,11 +84,23 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 		{"children from before the run stay",
 			`bash -c '(read l <go; echo alive >done) & exec $BIN run $M/a -c "kill -KILL \$PPID; sleep 1000"' 2>/dev/null || true; echo >go; cat done`,
 			"alive"},
-		{"a grace that does not fit", `$BIN run --grace 1h $M/a true 2>&1 | grep -c 'pass at most --grace .* --session-ttl 5h'`, "1"},
 	} {
 		if got := strings.TrimSpace(sh.Run(c.script).Out); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
+	}
+}
+
+func TestGraceThatWouldOverlapIsRefused(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(harness.Start(t, "lock"))
+	sh.MustRun("$BIN hold $M/busy")
+	for _, lock := range []string{"$M/busy", "--once-per month $M/job", "--fcntl $M/range", "--persistent --slots 1 $M/pool"} {
+		mustContain(t, sh.MustExit(64, "$BIN run --grace 1h "+lock+" touch ran"), "pass at most --grace ", "--session-ttl 5h")
+	}
+	sh.MustRun("test ! -e ran; test ! -s $M/job; $BIN run -w 60 $M/pool/1 true")
+	for _, flags := range []string{"--max-outage 2h", "--on-loss ignore", "-F"} {
+		sh.MustRun("$BIN run --grace 1h " + flags + " $M/a true")
 	}
 }
 

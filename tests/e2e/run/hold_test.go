@@ -32,7 +32,8 @@ func TestOwnersSeparateJobsOfOneAccount(t *testing.T) {
 	t.Log("the owner extends, adopts and releases it from any host")
 	b.MustRun("as two hold -n --owner one $M/staging --for 2h --note first")
 	a.MustExit(1, "as one run --adopt -s $M/staging true")
-	a.MustExit(69, "await count 1 staging hold; as one run --adopt --ttl 1m $M/staging ./missing")
+	a.MustExit(69, "await count 1 staging hold; as one run --adopt $M/staging ./missing")
+	a.MustExit(5, "as one run --adopt $M/staging -c 'exit 5'")
 	mustContain(t, a.MustRun("await count 0 staging held; $BIN why $M/staging"), "(owner one) for another ", ": first")
 	a.MustRun(`as one run --adopt --persistent $M/staging -c '[ $LOCKFS_TOKEN = $($BIN token $LOCKFS_FD) ]'`)
 	a.MustRun(`as one run --adopt --persistent $M/staging -c 'until [ -e $T/finish ]; do sleep 0.02; done' & await count 1 staging held`)
@@ -43,7 +44,7 @@ func TestOwnersSeparateJobsOfOneAccount(t *testing.T) {
 		t.Errorf("extending an adopted hold: exit code %d, want 0\n%s", r.Code, r.Out)
 	}
 	b.MustRun("SUDO_USER=bob as one hold --release $M/staging")
-	b.MustRun("as two hold -w 60 $M/staging && as two run --adopt --ttl 1h $M/staging true && $BIN run $M/staging true")
+	b.MustRun("as two hold -w 60 $M/staging && as two run --adopt $M/staging true && $BIN run $M/staging true")
 	history := a.MustRun("$BIN events --since 1h $M/staging")
 	for _, event := range []string{"taken uid=0 user=root owner=one", "changed uid=0 user=root owner=one", "released uid=0 user=root owner=one sudo-user=bob"} {
 		mustContain(t, history, " hold="+event)
@@ -59,7 +60,8 @@ func TestOwnersSeparateJobsOfOneAccount(t *testing.T) {
 	a.MustExit(66, "as one run --adopt $M/freeze true")
 	a.MustExit(64, "$BIN run --owner one $M/volume true")
 	a.MustRun("as one run --adopt --owner '' $M/volume true")
-	mustContain(t, b.MustExit(1, "$BIN hold -w 0.1 $M/freeze"), "you already hold it from a; repeat the command there", "--owner")
+	mustContain(t, b.MustExit(1, "$BIN hold -w 0.1 $M/freeze"), "your account already holds it from a", "--extend")
+	mustContain(t, b.MustExit(66, "$BIN hold --extend $M/freeze"), "can be extended only on its host, a")
 
 	t.Log("parallel jobs of one owner do not wait for each other")
 	a.MustRun("as one hold $M/queue; as two hold -q $M/queue & job=$!")
@@ -68,6 +70,45 @@ func TestOwnersSeparateJobsOfOneAccount(t *testing.T) {
 	a.MustRun("as one hold $M/queue; as two hold -qs $M/queue & job=$!")
 	b.MustRun("as two hold -qs $M/queue & job=$!; await count 2 queue waiting; as one hold --release $M/queue; wait $job")
 	a.MustRun("wait $job && as two hold --release $M/queue && $BIN run $M/queue true")
+}
+
+func TestSecondHoldWithoutOwnerWaits(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(harness.Start(t, "lock"))
+	sh.MustExit(66, holdPrelude+"$BIN hold --extend $M/staging/ || $BIN hold --extend $M/staging")
+	sh.MustRun("test ! -e $M/staging; $BIN hold $M/staging --note first")
+	sh.MustExit(1, "$BIN hold -n $M/staging")
+	sh.MustRun("$BIN hold -q $M/staging --note second & second=$!; await count 1 staging waiting")
+	sh.MustRun("$BIN hold --extend $M/staging --note extended; await count 0 staging held")
+	mustContain(t, sh.MustRun("$BIN why $M/staging"), ": extended")
+	sh.MustRun("$BIN hold --release $M/staging; wait $second; await count 1 staging hold")
+	mustContain(t, sh.MustRun("$BIN why $M/staging"), ": second")
+
+	t.Log("each job has a shared hold of its own")
+	sh.MustRun("$BIN hold -s $M/data; $BIN hold -s $M/data; $BIN hold --release $M/data")
+	sh.MustExit(1, "$BIN run -n $M/data true")
+	sh.MustRun("$BIN hold --release $M/data; $BIN run -w 60 $M/data true")
+}
+
+func TestAdoptedLockStaysUntilItsCommandSucceeds(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(harness.Start(t, "lock"))
+	for _, lock := range []string{"$M/volume", "--slots 1 $M/pool"} {
+		sh.MustRun("$BIN run --persistent " + lock + " true")
+		sh.MustExit(5, "$BIN run --adopt "+lock+" -c 'exit 5'")
+		sh.MustExit(137, "$BIN run --adopt "+lock+" -c 'kill -KILL $$'")
+		sh.MustExit(137, "$BIN run --adopt "+lock+` -c ': >started; exec sleep 1000' &
+			await test -e started; rm started; kill -KILL $!; wait $!`)
+		sh.MustExit(1, "$BIN run -n "+lock+" true")
+		// The killed run's helper may still have the lock, and an adoption never waits.
+		sh.WaitUntil("$BIN run --adopt " + lock + " true")
+		sh.MustRun("$BIN run -w 60 " + lock + " true")
+	}
+
+	t.Log("the command may release the lock itself")
+	sh.MustRun("$BIN run --persistent $M/volume true; $BIN run --adopt $M/volume -c '$BIN run -u $LOCKFS_FD'")
+	sh.MustRun("$BIN run --persistent $M/dir/ true; $BIN run --adopt $M/dir/ -c '$BIN run -u $LOCKFS_FD'")
+	sh.MustRun("$BIN run -w 60 $M true")
 }
 
 func TestReloadDoesNotProlongAHold(t *testing.T) {

@@ -9,27 +9,52 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // testdata has a directory for each release, containing files that the release wrote:
 //
-//	stopped    a data directory after a clean stop
-//	killed     the same after kill -9, while a process held locks
-//	snapshot   a snapshot that `lockfs snapshot save` wrote
-//	listing    the tree as that release showed it
+//	stopped          a data directory after a clean stop
+//	killed           the same after kill -9, while a process held locks
+//	snapshot         a snapshot that `lockfs snapshot save` wrote
+//	listing          the tree as that release showed it
+//	cluster-HOST     the data directories of three hosts, each with a Raft snapshot
+//	cluster-listing  their tree
 //
-// Every later version must be able to open them all and show the same tree. To add a release, list
-// it in package tests/support/released, and generate its directory once:
+// Every later version must be able to open them all and show the same tree. Each format level has
+// at least one cluster. To add a release, list it in package tests/support/released, and generate
+// its directory once:
 //
-//	go test ./tests/e2e/upgrade -run TestFixturesOpen -write
-var write = flag.Bool("write", false, "write the fixtures of the released version")
+//	go test ./tests/e2e/upgrade -run FixturesOpen -write
+var write = flag.Bool("write", false, "write the fixtures of the last release")
 
-// releasedFixtures is the directory with the latest release's fixtures.
-var releasedFixtures = fixturesOf(released.Last)
+func fixturePath(v released.Version, name string) string {
+	return filepath.Join("testdata", v.Name, name)
+}
 
-func fixturesOf(v released.Version) string { return "testdata/" + v.Name }
+func saveFixture(t *testing.T, v released.Version, name, text string) {
+	t.Helper()
+	path := fixturePath(v, name)
+	fixture.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	fixture.Must(t, os.WriteFile(path, []byte(text), 0o644))
+}
+
+func readFixture(t *testing.T, v released.Version, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(fixturePath(v, name))
+	fixture.Must(t, err)
+	return string(text)
+}
+
+// unpackDataDirectory gives a daemon the data directory that a fixture contains.
+func unpackDataDirectory(t *testing.T, d *harness.Daemon, text string) {
+	t.Helper()
+	data := filepath.Join(d.Dir, "data")
+	unpackDirectory(t, data, text)
+	fixture.Must(t, os.MkdirAll(filepath.Join(data, "snapshots"), 0o700)) // a fixture has no empty directories
+}
 
 // makeTree is a script that creates one of each kind of file, directory, link and attribute that
 // lockfs stores.
@@ -87,6 +112,13 @@ const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | whil
 done
 stat -c %.9Y empty`
 
+func checkTree(t *testing.T, d *harness.Daemon, want string) {
+	t.Helper()
+	if got := d.MustRunScript(t, showTree); got != want {
+		t.Errorf("the tree is\n%s\nand was\n%s", got, want)
+	}
+}
+
 // writeFixtures writes the latest release's fixtures.
 func writeFixtures(t *testing.T) {
 	program := released.Last.BuildProgram(t)
@@ -96,16 +128,7 @@ func writeFixtures(t *testing.T) {
 	}
 	d := c.Hosts[0]
 
-	save := func(name, text string) {
-		t.Helper()
-		if err := os.WriteFile(filepath.Join(releasedFixtures, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.MkdirAll(releasedFixtures, 0o755); err != nil {
-		t.Fatal(err)
-	}
-
+	save := func(name, text string) { saveFixture(t, released.Last, name, text) }
 	data := filepath.Join(d.Dir, "data")
 	d.Start()
 	d.MustRunScript(t, makeTree)
@@ -131,59 +154,66 @@ func writeFixtures(t *testing.T) {
 }
 
 // TestFixturesOpen opens the data that earlier releases wrote, and checks that the tree is
-// unchanged.
+// unchanged, also after the format level has been raised and the daemon has restarted.
 func TestFixturesOpen(t *testing.T) {
 	if *write {
 		writeFixtures(t)
 	}
 	for _, v := range released.All {
-		dir := fixturesOf(v)
-		read := func(name string) string {
-			b, err := os.ReadFile(filepath.Join(dir, name))
-			if err != nil {
-				t.Fatal(err)
-			}
-			return string(b)
-		}
 		for _, name := range []string{"stopped", "killed", "snapshot"} {
 			t.Run(v.Name+"/"+name, func(t *testing.T) {
 				t.Parallel()
-				d := harness.Prepare(t, harness.Options{Views: []string{"posix", "lock"}})
-				data := filepath.Join(d.Dir, "data")
-				if name == "snapshot" {
-					unpackDirectory(t, d.Dir, read(name))
-					d.MustRunScript(t, "$BIN snapshot restore --data-dir $T/data $T/snapshot")
-				} else {
-					unpackDirectory(t, data, read(name))
-					if err := os.MkdirAll(filepath.Join(data, "snapshots"), 0o700); err != nil {
-						t.Fatal(err)
-					}
-				}
-
-				d.Start()
-				if got, want := d.MustRunScript(t, showTree), read("listing"); got != want {
-					t.Errorf("the tree is\n%s\nand was\n%s", got, want)
-				}
-				d.MustRunScript(t, "for f in text empty; do flock $P/$f true; done")
-
-				// A restored snapshot has no persistent lock to adopt.
-				if v.Level >= released.V03.Level && name != "snapshot" {
-					d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
-				}
-				if v.Level >= released.V06.Level {
-					if wrong := d.MustRunScript(t, checkHolds); wrong != "" {
-						t.Errorf("problems with the holds and jobs:\n%s", wrong)
-					}
-				}
-
-				want := fmt.Sprint(v.Level)
-				if name == "snapshot" {
-					want = fmt.Sprint(state.NewestLevel) // it is a new cluster
-				}
-				if got := d.MustRunScript(t, "grep ^format-level= $P/.lockfs/status"); got != "format-level="+want+"\n" {
-					t.Errorf("the status shows %q, want format level %s", got, want)
-				}
+				openFixture(t, v, name)
 			})
 		}
+	}
+}
+
+func openFixture(t *testing.T, v released.Version, name string) {
+	d := harness.Prepare(t, harness.Options{Views: []string{"posix", "lock"}})
+	level := v.Level
+	if name == "snapshot" {
+		unpackDirectory(t, d.Dir, readFixture(t, v, name))
+		d.MustRunScript(t, "$BIN snapshot restore --data-dir $T/data $T/snapshot")
+		level = state.NewestLevel // it is a new cluster
+	} else {
+		unpackDataDirectory(t, d, readFixture(t, v, name))
+	}
+
+	startAndCheck := func(level uint32) {
+		t.Helper()
+		d.Start()
+		checkTree(t, d, readFixture(t, v, "listing"))
+		d.MustRunScript(t, "for f in text empty; do flock $P/$f true; done")
+		if got := d.Status()["format-level"]; got != fmt.Sprint(level) {
+			t.Errorf("the format level is %s, want %d", got, level)
+		}
+	}
+	startAndCheck(level)
+	d.MustRunScript(t, "$BIN upgrade --now --mount $M")
+	stop(t, d)
+	startAndCheck(state.NewestLevel)
+
+	// A restored snapshot has no persistent lock to adopt.
+	if v.Level >= released.V03.Level && name != "snapshot" {
+		d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
+	}
+	if v.Level >= released.V06.Level {
+		if wrong := d.MustRunScript(t, checkHolds); wrong != "" {
+			t.Errorf("problems with the holds and jobs:\n%s", wrong)
+		}
+	}
+}
+
+// TestDirectoryThatCrashedItsVersionOpens opens a log whose last entries made version 0.4 panic at
+// every start. They request a byte range of the file x during its lock delay, for a process that
+// holds a range of y, for which another process waits.
+func TestDirectoryThatCrashedItsVersionOpens(t *testing.T) {
+	t.Parallel()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}})
+	unpackDataDirectory(t, d, readFixture(t, released.V04, "crashed"))
+	d.Start()
+	if got := d.MustRunScript(t, "flock $M/y cat $M/y"); got != "kept\n" {
+		t.Errorf("the value is %q", got)
 	}
 }

@@ -10,33 +10,15 @@ import (
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
-// TestVersionsTakeOverFromEachOther reloads three hosts from a release to the current version, back
-// to the release, and forward again. A held lock, a waiting request and an open descriptor of a
-// removed file must survive every reload.
+// TestVersionsTakeOverFromEachOther reloads three hosts from the last release to the current
+// version, back to the release, and forward again. A held lock, a waiting request and an open
+// descriptor of a removed file must survive every reload.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
-	for _, v := range released.Tested {
-		if v == released.V01 { // the first release cannot hand over
-			continue
-		}
-		t.Run(v.Name, func(t *testing.T) {
-			t.Parallel()
-			takeOverFromEachOther(t, v)
-		})
-	}
-}
-
-func takeOverFromEachOther(t *testing.T, v released.Version) {
+	v := released.Last
 	old := v.BuildProgram(t)
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3})
-	for _, d := range c.Hosts {
-		d.SetProgram(old)
-		d.Launch()
-	}
-	for _, d := range c.Hosts {
-		d.WaitReady(exitTime)
-	}
-	c.WaitForMembers()
+	startRelease(t, c, v)
 
 	a := c.Hosts[0]
 	holder := a.Shell(t)
@@ -68,23 +50,10 @@ func takeOverFromEachOther(t *testing.T, v released.Version) {
 		t.Errorf("the removed file has the value %q", got)
 	}
 
-	newCommands := map[released.Version][]string{
-		released.V02: {"$BIN commit $M/dir a=1", "$BIN run --persistent $M/y true", "$BIN run --adopt $M/y true"},
-	}[v]
-	a.MustRunScript(t, "mkdir $M/dir")
-	for _, command := range newCommands {
-		if r := a.RunScript(t, command, 0); r.Code != 65 || !strings.Contains(r.Out, "the format level of the cluster is too low") {
-			t.Errorf("%s: exit code %d: %s", command, r.Code, r.Out)
-		}
-	}
-
 	if v.Level < state.NewestLevel {
 		t.Log("at the next format level the release cannot take over")
 		a.MustRunScript(t, "$BIN upgrade --now --mount $M")
 		waitForLevel(t, a, state.NewestLevel)
-		for _, command := range newCommands {
-			a.MustRunScript(t, command)
-		}
 		a.SetProgram(old)
 		before, _ := a.LaunchTakeOver()
 		if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {

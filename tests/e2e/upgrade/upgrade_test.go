@@ -41,30 +41,39 @@ func stop(t *testing.T, d *harness.Daemon) {
 	}
 }
 
+// startRelease starts all hosts of a new cluster with a released version.
+func startRelease(t *testing.T, c *harness.Cluster, v released.Version) {
+	t.Helper()
+	program := v.BuildProgram(t)
+	for _, d := range c.Hosts {
+		d.SetProgram(program)
+	}
+	startTogether(c, c.Hosts)
+}
+
+// startTogether starts hosts that need each other for a quorum.
+func startTogether(c *harness.Cluster, hosts []*harness.Daemon) {
+	for _, d := range hosts {
+		d.Launch()
+	}
+	for _, d := range hosts {
+		d.WaitReady(exitTime)
+	}
+	c.WaitForMembers()
+}
+
 // TestHostsChangeVersionOneByOne checks that a cluster keeps working during a rolling upgrade. It
 // starts three hosts on a released version, and upgrades each in turn while another host holds a
 // lock.
 func TestHostsChangeVersionOneByOne(t *testing.T) {
 	t.Parallel()
-	for _, v := range released.Tested {
-		t.Run(v.Name, func(t *testing.T) {
-			t.Parallel()
-			changeVersionOneByOne(t, v)
-		})
-	}
-}
-
-func changeVersionOneByOne(t *testing.T, v released.Version) {
+	v := released.Last
 	old := v.BuildProgram(t)
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3})
 	for _, d := range c.Hosts[:3] {
 		d.SetProgram(old)
-		d.Launch()
 	}
-	for _, d := range c.Hosts[:3] {
-		d.WaitReady(exitTime)
-	}
-	c.WaitForMembers()
+	startTogether(c, c.Hosts[:3])
 	a, b, third, fourth, fifth := c.Hosts[0], c.Hosts[1], c.Hosts[2], c.Hosts[3], c.Hosts[4]
 
 	a.MustRunScript(t, "touch $M/x $M/y; echo 0 >$M/count")
@@ -80,12 +89,9 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 		count++
 	}
 
-	want := harness.Result{Out: fmt.Sprintf("format level %d, the newest that its hosts read", v.Level)}
-	if v == released.V01 {
-		want = harness.Result{Code: 65, Out: "restart the daemon with the new version first"}
-	}
-	if r := a.RunScript(t, "$BIN upgrade --mount $M", 0); r.Code != want.Code || !strings.Contains(r.Out, want.Out) {
-		t.Errorf("exit code %d: %s", r.Code, r.Out)
+	want := fmt.Sprintf("format level %d, the newest that its hosts read", v.Level)
+	if out := a.MustRunScript(t, "$BIN upgrade --mount $M"); !strings.Contains(out, want) {
+		t.Errorf("lockfs upgrade prints %q, want %q", out, want)
 	}
 
 	t.Log("a host of the present version joins, and two are replaced")
@@ -119,11 +125,6 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	upgrade := a.RunScript(t, "$BIN upgrade --now --mount $M", 0)
 	if upgrade.Code != 65 || !strings.Contains(upgrade.Out, "an older version of lockfs runs on b, e: install a newer one there") {
 		t.Errorf("exit code %d: %s", upgrade.Code, upgrade.Out)
-	}
-	for _, command := range []string{"hold $M/new", "run --max-outage 1m $M/new true"} {
-		if r := a.RunScript(t, "$BIN "+command+"; code=$?; test ! -e $M/new && exit $code", 0); r.Code != 65 {
-			t.Errorf("%s exits with %d: %s", command, r.Code, r.Out)
-		}
 	}
 	restart(t, b, "")
 	restart(t, fifth, "")

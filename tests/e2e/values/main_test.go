@@ -1,5 +1,5 @@
 // Package values tests that a value is whole, or is marked invalid. model_test.go states the rules
-// of the manual's details.md, and random_test.go compares real processes with them.
+// of the manual's values.md, and random_test.go compares real processes with them.
 package values
 
 import (

@@ -46,6 +46,10 @@ type openFile struct {
 	hasFailed  bool  // it has marked the value
 	usesEnd    bool  // it has appended to, sought or moved the end of the file
 	lastRead   readWindow
+
+	// isRedirection is set for a plain write-only open that was never flocked, and for NAME@pw,held,
+	// unless they append. Only the last close commits, and any killed process discards the draft.
+	isRedirection bool
 }
 
 // draft is a value that a writer is putting together.
@@ -277,22 +281,33 @@ func (m *model) remove(d descriptor) (wasLast bool) {
 	return !slices.ContainsFunc(m.descriptors, func(other descriptor) bool { return other.openFile == d.openFile })
 }
 
-// close returns false if the caller's own writes could not be committed.
+// close returns false if the caller must learn that its commit has failed.
 func (m *model) close(d descriptor) bool {
-	isCommitted := !d.hasWritten() || m.commit(d.openFile)
+	isCommitted := d.isRedirection || !d.hasWritten() || m.commit(d.openFile)
 	d.tellOfGap()
 	if m.remove(d) {
-		m.commit(d.openFile)
+		isCommitted = (m.commit(d.openFile) || !d.isRedirection) && isCommitted
 		m.setLock(d.openFile, lost)
 	}
 	return isCommitted
+}
+
+// hasFormerWriters reports whether some open file that could write has no write lock. The daemon may
+// mistake its descriptors for those of a redirection, and then commits only after the last close has
+// returned.
+func (m *model) hasFormerWriters() bool {
+	return slices.ContainsFunc(m.descriptors, func(d descriptor) bool { return d.lock != lockFree && d.lock != exclusive })
 }
 
 func (m *model) descriptorsOf(pid int) []descriptor {
 	return slices.DeleteFunc(slices.Clone(m.descriptors), func(d descriptor) bool { return d.pid != pid })
 }
 
-func (d descriptor) commitsAtExit() bool {
+func (m *model) commitsAtExit(d descriptor) bool {
+	if d.isRedirection {
+		isShared := func(other descriptor) bool { return other.openFile == d.openFile && other.pid != d.pid }
+		return !slices.ContainsFunc(m.descriptors, isShared)
+	}
 	if d.draft != nil && len(d.draft.writers) == 0 {
 		return d.lender != nil && d.pid == d.opener
 	}
@@ -304,7 +319,8 @@ func (d descriptor) commitsAtExit() bool {
 func (m *model) isExitOrdered(pid int) bool {
 	for _, d := range m.descriptorsOf(pid) {
 		if d.lender != nil && d.draft != nil {
-			return d.commitsAtExit() && d.lender.draft == nil
+			isOnTime := !d.isRedirection || !m.hasFormerWriters()
+			return m.commitsAtExit(d) && isOnTime && d.lender.draft == nil
 		}
 	}
 	return true
@@ -312,7 +328,7 @@ func (m *model) isExitOrdered(pid int) bool {
 
 func (m *model) exit(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
-		if d.commitsAtExit() {
+		if m.commitsAtExit(d) {
 			m.commit(d.openFile)
 		}
 	}
@@ -352,7 +368,8 @@ func (m *model) isLastHeir(pid int) bool {
 
 func (m *model) kill(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
-		if d.lock == exclusive && (d.pid == d.opener || d.hasWritten()) {
+		sharesDraft := d.hasWritten() || (d.isRedirection && d.draft != nil)
+		if d.lock == exclusive && (d.pid == d.opener || sharesDraft) {
 			m.discardWritesOf(d)
 			d.hasFailed = true
 			m.isValid = false

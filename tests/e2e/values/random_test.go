@@ -149,6 +149,7 @@ func (w *world) compare() {
 		o.MustReturn("ok", "open f rdonly "+w.file, "close f") // waits for this host's last close
 	}
 	for _, o := range w.observers {
+		w.compareWithoutSync(o)
 		o.MustReturn("ok", "fsync root", "open f rdonly "+w.file)
 		value := o.Call("read f 9999")
 		size := o.Call("fsize f")

@@ -28,6 +28,7 @@ var steps = []struct {
 	{"write too much", 1, (*world).exceedLimit},
 	{"seek", 2, (*world).seek},
 	{"read", 3, (*world).read},
+	{"read by the size", 2, (*world).readBySize},
 	{"stat", 1, (*world).stat},
 	{"fsync", 1, (*world).fsync},
 	{"dup", 1, (*world).dup},
@@ -77,17 +78,23 @@ func (w *world) open(p *process, f *openFile, flags, suffix string) {
 	f.canRead = !strings.Contains(flags, "wronly")
 	f.isAppend = strings.Contains(flags, "append")
 	f.usesEnd = f.isAppend
+	f.isRedirection = !f.canRead && !f.isAppend && (suffix == "" || f.lender != nil)
 	d := descriptor{f, p.PID(), w.newName()}
 	w.expect("open", w.callOn(d, "open", flags, w.file+suffix), "ok")
 	w.model.open(d, strings.Contains(flags, "trunc"))
 }
 
-func (w *world) openToRead() { w.open(w.drawProcess(), &openFile{}, "rdonly", "") }
+// openToRead gets the first read over with, because that has rules of its own; see readBySize.
+func (w *world) openToRead() {
+	w.open(w.drawProcess(), &openFile{}, "rdonly", "")
+	d := w.model.descriptors[len(w.model.descriptors)-1]
+	w.expect("read beyond the end", w.callOn(d, "pread", 9999, 1), quote(""))
+}
 
 func (w *world) openToWrite() {
 	w.skipUnless(w.model.holder() == nil)
-	flags := w.drawWord("wronly", "rdwr") + w.drawWriteFlags()
-	w.open(w.drawProcess(), &openFile{lock: exclusive}, flags, w.drawWord("", "@ex", "@pw"))
+	flags := w.drawWord("wronly", "wronly", "rdwr") + w.drawWriteFlags()
+	w.open(w.drawProcess(), &openFile{lock: exclusive}, flags, w.drawWord("", "", "@ex", "@pw"))
 }
 
 func (w *world) borrow() {
@@ -197,16 +204,28 @@ func (w *world) fork() {
 			inherited := descriptor{d.openFile, p.PID(), w.newName()}
 			w.expect("fork", w.callOn(inherited, "inherit", d.pid, w.callOn(d, "number")), "ok")
 			w.model.open(inherited, false)
+			if d.isRedirection {
+				w.introduce(inherited)
+			}
 		}
 	}
+}
+
+// introduce closes a copy of a descriptor, so that the daemon learns who has it. It would find a real
+// child by itself.
+func (w *world) introduce(d descriptor) {
+	duplicate := descriptor{d.openFile, d.pid, w.newName()}
+	w.expect("dup", w.callOn(d, "dup", duplicate.name), "ok")
+	w.callOn(duplicate, "close") // it may report an earlier failure
 }
 
 func (w *world) close() {
 	d := w.drawDescriptor(isAny)
 	mayReportEarlierFailure := d.hasGap
+	mayCommitLater := d.isRedirection && w.model.hasFormerWriters()
 	result := w.callOn(d, "close")
 	isCommitted := w.model.close(d)
-	if !mayReportEarlierFailure {
+	if !mayReportEarlierFailure && (isCommitted || !mayCommitLater) {
 		w.expectSuccess("close", result, isCommitted)
 	}
 }
@@ -242,12 +261,15 @@ func (w *world) convert() {
 	d := w.drawDescriptor(func(d descriptor) bool { return hasLock(d) && (w.isHolder(d) || w.model.holder() == nil) })
 	operation := w.drawWord("ex", "un", "sh")
 	next := map[string]lockState{"ex": exclusive, "un": unlocked, "sh": shared}[operation]
+	// The model does not say whose close commits what was written before the first flock(2).
+	w.skipUnless(!d.isRedirection || next != exclusive || d.draft == nil || len(d.draft.writers) == 0)
 	result := w.callOn(d, "flock", operation)
 	if !d.hasGap { // otherwise, it may report the earlier failure
 		w.expectSuccess("flock", result, next == exclusive || w.model.commit(d.openFile))
 	}
 	if result == "ok" {
 		w.model.setLock(d.openFile, next)
+		d.isRedirection = false
 	}
 }
 

@@ -105,8 +105,12 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
 	c := PrepareCluster(t, o)
-	for _, d := range c.Hosts {
-		d.Launch()
+	for i, d := range c.Hosts {
+		if i == 0 && o.Network {
+			d.Launch("--allow-second-cluster") // or it would first listen for an existing cluster
+		} else {
+			d.Launch()
+		}
 	}
 	for _, d := range c.Hosts {
 		d.WaitReady(clusterTimeout)

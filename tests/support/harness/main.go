@@ -58,6 +58,12 @@ func Main(m *testing.M, programs map[string]Program) {
 
 	syscall.Umask(0o022) // tests compare file modes, and share files with other users
 	UseLongSessions()
+	spareHolders()
+	// An immutable directory could not be cleaned up. A variable suits the last release too, which
+	// would refuse the flag.
+	if err := os.Setenv("LOCKFS_PROTECT_MOUNT_POINT", "false"); err != nil {
+		exitWith(err)
+	}
 	if Binary() != "" {
 		os.Exit(runTests(m))
 	}

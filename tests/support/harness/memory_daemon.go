@@ -17,8 +17,6 @@ import (
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
-	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // This file implements the daemon that the test binary becomes when StartHosts re-executes it. The
@@ -45,7 +43,6 @@ const (
 	reconnectLog  = "reconnect-log"
 	holdLog       = "hold-log"
 	restoreLog    = "restore-log"
-	raiseLevel    = "raise-level"
 	suspendMounts = "suspend-mounts"
 	takeOver      = "take-over"
 
@@ -238,10 +235,6 @@ func (s *servedHost) runCommand(command string) error {
 		s.member.SetDeliveryPaused(true)
 	case restoreLog:
 		s.member.Restore()
-	case raiseLevel:
-		op := &statepb.RaiseLevel{Level: state.NewestLevel}
-		_, err := s.host.Execute(nil, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: op}})
-		return err
 	case suspendMounts:
 		return s.suspendMounts()
 	case takeOver:

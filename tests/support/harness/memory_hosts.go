@@ -13,9 +13,9 @@ func StartShort(t testing.TB, ttl time.Duration, views ...string) *Daemon {
 	return StartHosts(t, 1, ttl, views...)[0]
 }
 
-// StartHosts starts one process that serves a cluster of n hosts. The hosts share an in-memory log,
-// and each has its own mounts. A host's session expires when the log has received nothing from it
-// for ttl.
+// StartHosts starts one process that serves a cluster of n hosts. The hosts share an in-memory log
+// at the newest format level, and each has its own mounts. A host's session expires when the log
+// has received nothing from it for ttl.
 func StartHosts(t testing.TB, n int, ttl time.Duration, views ...string) []*Daemon {
 	t.Helper()
 	d := Prepare(t, Options{Views: views})
@@ -58,11 +58,9 @@ func (d *Daemon) RestoreLog() {
 	d.sendCommand(restoreLog)
 }
 
-// RaiseLevel raises a cluster started by StartHosts to the newest format level.
-func (d *Daemon) RaiseLevel() {
-	d.t.Helper()
-	d.sendCommand(raiseLevel)
-}
+// RaiseLevel does nothing, because StartHosts starts a cluster at the newest format level. The last
+// release's tests call it, and are compiled against this package.
+func (d *Daemon) RaiseLevel() {}
 
 // SuspendMounts performs the first step of a reload on a host started by StartHosts: it suspends
 // the mounts. The host keeps applying the log until TakeOver completes the reload.

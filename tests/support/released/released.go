@@ -16,7 +16,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
-// A Version is a release that hosts in a cluster may still run.
+// A Version is a past release. Its stored data must open, so each has fixtures.
 type Version struct {
 	Name   string
 	Level  uint32 // newest format level that the release supports
@@ -36,9 +36,13 @@ var (
 	V09  = Version{Name: "0.9", Level: 5, commit: "cd6fb67118fd27e7791957553c11b697baeae5a6"}
 	V010 = Version{Name: "0.10", Level: 5, commit: "1725b5fd0bf967cea867a2c447853bc3d9dc63d5"}
 	V011 = Version{Name: "0.11", Level: 5, commit: "a900a67379dad272af6236c1ae92823680a7e8b2"}
+	V012 = Version{Name: "0.12", Level: 5, commit: "0b52e67d6623622bcdc271e615e2b24d6e2a40a8"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010, V011} // oldest first
+	All = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010, V011, V012} // oldest first
+	// Last is the only release that may run next to this version.
 	Last = All[len(All)-1]
+	// TooOld is the newest release that this version refuses to run next to.
+	TooOld = All[len(All)-2]
 )
 
 // BuildProgram builds the release's lockfs binary and returns its path, which is valid until the

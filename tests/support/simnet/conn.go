@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	minRetransmit = 200 * time.Millisecond
-	userTimeout   = 10 * time.Second // TCP_USER_TIMEOUT, as set by package wire
+	minRetransmit      = 200 * time.Millisecond
+	defaultUserTimeout = 10 * time.Second // TCP_USER_TIMEOUT, as set by package wire
 )
 
 // conn is one end of a simulated TCP connection. Its fields are guarded by Network.mu.
@@ -25,9 +25,11 @@ type conn struct {
 	broken   error // set once the connection has been reset or has timed out
 	isClosed bool
 
-	unsent    []byte
-	isSending bool      // a timer is scheduled to call transmit
-	lostUntil time.Time // outgoing packets are dropped until this time
+	unsent      []byte
+	isSending   bool      // a timer is scheduled to call transmit
+	lostUntil   time.Time // outgoing packets are dropped until this time
+	userTimeout time.Duration
+	number      int // in order of creation
 
 	deadline time.Time // read deadline
 	timer    *time.Timer
@@ -77,7 +79,7 @@ func (c *conn) Write(b []byte) (int, error) {
 func (c *conn) startSending() {
 	if !c.isSending {
 		c.isSending = true
-		c.transmitAfter(c.process.network.delay(), time.Now())
+		c.transmitAfter(c.process.network.delay(c.process.ip, c.peer.process.ip), time.Now())
 	}
 }
 
@@ -87,10 +89,10 @@ func (c *conn) transmitAfter(pause time.Duration, began time.Time) {
 		defer c.changed.L.Unlock()
 		switch {
 		case c.broken != nil, c.transmit():
-		case time.Since(began) >= userTimeout:
+		case time.Since(began) >= c.userTimeout:
 			c.abort(syscall.ETIMEDOUT)
 		default:
-			c.transmitAfter(min(max(2*pause, minRetransmit), userTimeout-time.Since(began)), began)
+			c.transmitAfter(min(max(2*pause, minRetransmit), c.userTimeout-time.Since(began)), began)
 		}
 	})
 }
@@ -100,6 +102,9 @@ func (c *conn) transmitAfter(pause time.Duration, began time.Time) {
 func (c *conn) transmit() bool {
 	n, to := c.process.network, c.peer
 	if !n.reaches(c.process.ip, to.process.ip) || time.Now().Before(c.lostUntil) {
+		return false
+	}
+	if n.forgotten[c] || !n.fits(c.process.ip, to.process.ip, len(c.unsent)) {
 		return false
 	}
 	if to.broken != nil || (to.isClosed && len(c.unsent) > 0) {
@@ -139,6 +144,13 @@ func (c *conn) close() {
 		c.startSending()
 		c.changed.Broadcast()
 	}
+}
+
+// SetUserTimeout sets how long sent data may stay unacknowledged, like TCP_USER_TIMEOUT.
+func (c *conn) SetUserTimeout(timeout time.Duration) {
+	c.changed.L.Lock()
+	defer c.changed.L.Unlock()
+	c.userTimeout = timeout
 }
 
 func (c *conn) SetReadDeadline(t time.Time) error {

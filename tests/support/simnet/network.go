@@ -25,6 +25,13 @@ type Network struct {
 	cuts     map[link]bool
 	machines map[string]*Process // latest process of each running machine, by IP address
 	loss     Loss
+
+	wrongMTUs map[string]bool          // by IP address
+	distances map[string]time.Duration // added to the latency, by IP address
+	forgotten map[*conn]bool
+	lastConn  int
+
+	handshakeSize int // of the largest packet that a new connection needs
 }
 
 // link is one direction of the path between two IP addresses.
@@ -39,6 +46,7 @@ type Loss func(from, to string, data []byte) time.Duration
 func New(seed uint64, latency time.Duration) *Network {
 	return &Network{
 		random: rand.New(rand.NewPCG(seed, 1)), latency: latency, cuts: map[link]bool{}, machines: map[string]*Process{},
+		wrongMTUs: map[string]bool{}, distances: map[string]time.Duration{}, forgotten: map[*conn]bool{},
 	}
 }
 
@@ -49,11 +57,43 @@ func (n *Network) Cut(from, to string) {
 	n.cuts[link{from, to}] = true
 }
 
-// Heal restores all links broken by Cut, except those to or from the given machines.
+// smallPacket is the size of the largest packet that passes a machine's wrong MTU.
+const smallPacket = 1400
+
+// SetWrongMTU drops the full packets to and from a machine, and lets the small ones pass.
+func (n *Network) SetWrongMTU(ip string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.wrongMTUs[ip] = true
+}
+
+// tlsHandshakeSize is about the size of a ClientHello with a post-quantum key share.
+const tlsHandshakeSize = 1500
+
+// ImitateTLS makes each new connection need full packets, as a TLS handshake does. A machine with the
+// wrong MTU is then left with the connections that it has. Nothing is encrypted.
+func (n *Network) ImitateTLS() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.handshakeSize = tlsHandshakeSize
+}
+
+// SetDistance adds the given time to each round trip between a machine and the others.
+func (n *Network) SetDistance(ip string, roundTrip time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.distances[ip] = roundTrip / 2
+}
+
+// Heal undoes Cut, SetWrongMTU and Process.ForgetConnection, except for the given machines.
 func (n *Network) Heal(except ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	maps.DeleteFunc(n.cuts, func(l link, _ bool) bool { return !slices.Contains(except, l.from) && !slices.Contains(except, l.to) })
+	maps.DeleteFunc(n.wrongMTUs, func(ip string, _ bool) bool { return !slices.Contains(except, ip) })
+	maps.DeleteFunc(n.forgotten, func(c *conn, _ bool) bool {
+		return !slices.Contains(except, c.process.ip) && !slices.Contains(except, c.peer.process.ip)
+	})
 }
 
 // SetLoss installs a hook that makes individual connections lose packets. A nil hook disables
@@ -79,8 +119,20 @@ func (n *Network) PowerOff(ip string) {
 }
 
 // delay returns a random latency for one packet. The caller must hold mu.
-func (n *Network) delay() time.Duration {
-	return n.latency/2 + time.Duration(n.random.Int64N(int64(n.latency/2)+1))
+func (n *Network) delay(from, to string) time.Duration {
+	return n.distances[from] + n.distances[to] + n.latency/2 + time.Duration(n.random.Int64N(int64(n.latency/2)+1))
+}
+
+// roundTrip returns the longest time that a round trip between two machines can take.
+func (n *Network) roundTrip(from, to string) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return 2 * (n.distances[from] + n.distances[to] + n.latency)
+}
+
+// fits reports whether that many bytes pass the MTUs of two machines. The caller must hold mu.
+func (n *Network) fits(from, to string, size int) bool {
+	return size <= smallPacket || (!n.wrongMTUs[from] && !n.wrongMTUs[to])
 }
 
 // reaches reports whether a packet can be delivered: the destination is powered on and the link is

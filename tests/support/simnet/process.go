@@ -2,6 +2,7 @@ package simnet
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -59,6 +60,26 @@ func (p *Process) ResetConnections() {
 	}
 }
 
+// CountConnections returns how many open connections the process has, in either direction.
+func (p *Process) CountConnections() int {
+	p.network.mu.Lock()
+	defer p.network.mu.Unlock()
+	return len(p.conns)
+}
+
+// ForgetConnection silently drops all packets of one of the process's connections, like a firewall
+// that has lost that connection's state. The oldest connection has the index 0. An index that is too
+// large selects none.
+func (p *Process) ForgetConnection(index int) {
+	p.network.mu.Lock()
+	defer p.network.mu.Unlock()
+	conns := slices.SortedFunc(maps.Keys(p.conns), func(a, b *conn) int { return a.number - b.number })
+	if index < len(conns) {
+		p.network.forgotten[conns[index]] = true
+		p.network.forgotten[conns[index].peer] = true
+	}
+}
+
 // synPause is the interval at which Dial retries a connection attempt that got no response.
 const synPause = time.Second
 
@@ -68,7 +89,7 @@ func (p *Process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	for pause := 2 * p.network.latency; ; pause = synPause {
+	for pause := p.network.roundTrip(p.ip, to.Addr().String()); ; pause = synPause {
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -103,6 +124,9 @@ func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 	if l == nil || other.isDead || len(l.Conns) == cap(l.Conns) {
 		return nil, syscall.ECONNREFUSED
 	}
+	if !n.fits(p.ip, ip, n.handshakeSize) {
+		return nil, nil
+	}
 
 	dialed, accepted := p.newConn(), other.newConn()
 	dialed.peer, accepted.peer = accepted, dialed
@@ -111,7 +135,8 @@ func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 }
 
 func (p *Process) newConn() *conn {
-	c := &conn{process: p, changed: sync.NewCond(&p.network.mu)}
+	p.network.lastConn++
+	c := &conn{process: p, changed: sync.NewCond(&p.network.mu), userTimeout: defaultUserTimeout, number: p.network.lastConn}
 	p.conns[c] = true
 	return c
 }
@@ -178,11 +203,11 @@ func (l *Listener) Send(address string, packet []byte) {
 	ip, _, _ := net.SplitHostPort(address)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if p.isDead || !n.reaches(p.ip, ip) || n.machines[ip].isDead {
+	if p.isDead || !n.reaches(p.ip, ip) || n.machines[ip].isDead || !n.fits(p.ip, ip, len(packet)) {
 		return
 	}
 	if to := n.machines[ip].listeners[address]; to != nil && to.receive != nil {
 		packet = slices.Clone(packet)
-		time.AfterFunc(n.delay(), func() { to.receive(net.UDPAddrFromAddrPort(l.address), packet) })
+		time.AfterFunc(n.delay(p.ip, ip), func() { to.receive(net.UDPAddrFromAddrPort(l.address), packet) })
 	}
 }

@@ -4,7 +4,7 @@
 # enter_machine WORK moves this mount namespace into a new root, with the package in WORK/package.
 enter_machine() {
 	local root=$1/root package=$1/package name
-	mkdir -p "$root"/{dev,etc,mnt,old,proc,root,run,sys,tmp,usr,var/lib,var/tmp,checkout} "$1"/{changes,scratch} &&
+	mkdir -p "$root"/{dev,etc,old,proc,root,run,srv,sys,tmp,usr,var/lib,var/tmp,checkout} "$1"/{changes,scratch} &&
 		mount --bind "$root" "$root" &&
 		mount -t tmpfs none "$root/run" &&
 		mount --bind "$PWD" "$root/checkout" &&

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Part of make test-containers: types "Programs in containers" from the installation page into a
+# Part of make test-containers: types "Programs in containers" from the manual into a
 # machine with the package's files, and then reloads, kills and restarts the daemon under real
 # podman containers. It needs root, podman and runc, and installs podman-compose.
 set -u
@@ -28,14 +28,14 @@ stage_package() {
 	if [ -n "${LOCKFS_TEST_BINARY:-}" ]; then
 		cp "$LOCKFS_TEST_BINARY" "$package/usr/bin/lockfs"
 	else
-		go build -o "$package/usr/bin/lockfs" ./cmd/lockfs
+		CGO_ENABLED=0 go build -o "$package/usr/bin/lockfs" ./cmd/lockfs
 	fi
 	sed 's,/usr/local/bin,/usr/bin,' examples/systemd/lockfs.service >"$package/usr/lib/systemd/system/lockfs.service"
 	cp examples/systemd/lockfs.toml "$package/etc/lockfs"
 }
 
 remove_machine() {
-	chattr -f -i "$work"/root/{locks,mnt/lockfs,mnt/lockfs/locks}
+	chattr -f -i "$work"/root/{locks,srv/lockfs,srv/lockfs/locks}
 	rm -rf "$work"
 }
 

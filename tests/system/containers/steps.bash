@@ -1,18 +1,18 @@
 # Steps for run.sh. Each step continues from the state that the previous one left.
-install_page=cmd/manual/install.md
+containers_page=cmd/manual/containers.md
 image=localhost/job
 nightly=/run/lockfs/locks/nightly
 
 run_steps() {
 	local name
-	for name in image prepare_host reload crash restart boot mount_point_volume; do
+	for name in image prepare_host reload crash restart boot missing_directory mount_point_volume; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
 
 # block_of_page HEADING LANGUAGE prints the first code block in that language after a heading.
 block_of_page() {
-	sed -n "/^### $1\$/,\$p" $install_page | sed -n "/^\`\`\`$2\$/,/^\`\`\`\$/{p; /^\`\`\`\$/q}" |
+	sed -n "/^### $1\$/,\$p" $containers_page | sed -n "/^\`\`\`$2\$/,/^\`\`\`\$/{p; /^\`\`\`\$/q}" |
 		sed "1d; \$d; s,IMAGE,$image," | grep .
 }
 
@@ -59,7 +59,7 @@ cannot_lock() {
 # The image's job runs until the test creates /locks/finish.
 test_image() {
 	local programs=(/bin/{sh,sleep,flock,mkdir,true}) libraries
-	mapfile -t libraries < <(ldd "${programs[@]}" /usr/bin/lockfs | grep -oE '/\S+ \(' | cut -d' ' -f1 | sort -u)
+	mapfile -t libraries < <(ldd "${programs[@]}" | grep -oE '/\S+ \(' | cut -d' ' -f1 | sort -u)
 	mkdir /root/image
 	cp --parents --dereference "${programs[@]}" "${libraries[@]}" /root/image
 	printf '%s\n' '#!/bin/sh' 'until [ -e /run/lockfs/locks/finish ]; do sleep 0.1; done' >/root/image/job.sh
@@ -128,6 +128,21 @@ test_boot() {
 	exits 69 run_job
 	systemctl start lockfs
 	share_locks {podman,compose}-early
+}
+
+# A missing mount point would stop the daemon, and with it /locks, so the service must create the
+# directory and protect it again.
+test_missing_directory() {
+	podman rm --all --force --time 0
+	systemctl stop lockfs
+	chattr -i /srv/lockfs /srv/lockfs/locks
+	rm -r /srv/lockfs
+	systemctl start lockfs
+	start_idle_containers recreated
+	share_locks {podman,compose}-recreated
+	systemctl stop lockfs
+	cannot_lock {podman,compose}-recreated
+	systemctl start lockfs
 }
 
 # The volume that the page warns about stays dead, and the commands say why. They recognize one of

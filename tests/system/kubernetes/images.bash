@@ -16,11 +16,10 @@ build_lockfs() { CGO_ENABLED=0 go build -C "$1" -trimpath -ldflags='-s -w' -o "$
 # write_lockfs_image BINARY TAG FILE makes the image in the same way as make dist.
 write_lockfs_image() { go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$2" --out "$3" "$1"; }
 
-# write_earlier_image builds lockfs:earlier, whose idle container cannot take the mounts back.
+# write_earlier_image builds lockfs:earlier from the last release.
 write_earlier_image() {
-	[ ! -e "$dir/images/earlier.tar" ] || return 0
 	mkdir -p "$dir/source"
-	git archive 3591802 | tar --extract --directory="$dir/source"
+	git archive "$(last_release_commit)" | tar --extract --directory="$dir/source"
 	build_lockfs "$dir/source" "$dir/source/lockfs"
 	write_lockfs_image "$dir/source/lockfs" earlier "$dir/images/earlier.tar"
 	rm -rf "$dir/source"

@@ -114,8 +114,8 @@ test_new_secret() {
 }
 
 # test_earlier_version starts over with the earlier version, so that the cluster has a format level
-# that both versions support. That version uses certificates, because it does not support a shared
-# secret. The current version then takes over.
+# that both versions support. It uses certificates, which no other step does. The current version
+# then takes over.
 test_earlier_version() {
 	local version flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
 	in_lockfs delete daemonset/lockfs secret/lockfs

@@ -30,7 +30,7 @@ var suites = []suite{
 	{dir: "tests/e2e/apps", run: "."},
 
 	// The commands. The current TestReleasedManuals runs the release's manual, with its corrections.
-	{dir: "tests/e2e/cli", run: ".", skip: "^TestManual$|^TestReleased"},
+	{dir: "tests/e2e/cli", run: ".", skip: "^TestManual$"},
 	{dir: "tests/e2e/run", run: "."},
 	{dir: "tests/e2e/waiting", run: "."},
 
@@ -52,6 +52,7 @@ func TestLastRelease(t *testing.T) {
 		t.Setenv("LOCKFS_TEST_BINARY", binary)
 	}
 	t.Setenv("LOCKFS_TEST_PROGRAMS", cmp.Or(os.Getenv("LOCKFS_TEST_PROGRAMS"), programs))
+	t.Setenv("LOCKFS_DEFAULT_FENCE", "false") // its tests look at the errors of a holder after a loss
 
 	tree := copyWithReleasedTests(t, top)
 	for _, d := range differences {
@@ -61,12 +62,19 @@ func TestLastRelease(t *testing.T) {
 		}
 	}
 
+	var obsolete []string
+	for reason, patterns := range obsoleteTests {
+		t.Logf("%s are skipped, because %s", strings.Join(patterns, ", "), reason)
+		obsolete = append(obsolete, patterns...)
+	}
+
 	for _, s := range suites {
 		t.Run(filepath.Base(s.dir), func(t *testing.T) {
 			if *selectedTests != "" {
 				s.run = *selectedTests
 			}
-			mustRun(t, tree, "go", "test", "-count=1", "-vet=off", "-timeout=1h", "-run", s.run, "-skip", s.skip, "./"+s.dir)
+			skip := strings.Trim(s.skip+"|"+strings.Join(obsolete, "|"), "|")
+			mustRun(t, tree, "go", "test", "-count=1", "-vet=off", "-timeout=1h", "-run", s.run, "-skip", skip, "./"+s.dir)
 		})
 	}
 }
@@ -81,6 +89,8 @@ func copyWithReleasedTests(t *testing.T, top string) string {
 			fixture.Must(t, os.Remove(path))
 		}
 	}
+
+	fixture.Must(t, os.Remove(filepath.Join(old, "tests/e2e/cli/released_test.go"))) // it runs still earlier releases
 
 	tree := publicTempDir(t)
 	mustRun(t, top, "git", "clone", "--quiet", "--shared", "--no-checkout", ".", tree) // some tests build earlier releases

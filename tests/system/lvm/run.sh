@@ -79,7 +79,7 @@ start_daemon() {
 	[ -e "$home" ] || mkdir -p "$home/locks"
 	: >"$home/output"
 	"$LOCKFS_BIN" mount "$home/locks" --name "h$1" --bind "127.0.0.$1:7420" --data-dir "$home/data" "${join[@]}" \
-		>"$home/output" 2>>"$dir/daemon-$1.log" &
+		--protect-mount-point=false >"$home/output" 2>>"$dir/daemon-$1.log" &
 	echo $! >"$home/daemon"
 	await grep -x ready "$home/output"
 }

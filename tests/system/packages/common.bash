@@ -59,17 +59,21 @@ set_maintainer() {
 	DEBFULLNAME=$(git log -1 --format=%an) && DEBEMAIL=$(git log -1 --format=%ae) && export DEBFULLNAME DEBEMAIL
 }
 
+last_release_commit() { grep -oE '[0-9a-f]{40}' tests/support/released/released.go | tail -n 1; }
+
 # build_versions puts the output of make dist in $dir/present for this checkout, and in $dir/earlier
-# for an earlier commit. The earlier version has no watchdog, and its idle container cannot take the
-# mounts back.
+# for the last release.
 build_versions() {
+	local commit
+	commit=$(last_release_commit)
 	set_maintainer
 	OUT=$dir/present cmd/packaging/build.sh "$arch"
-	[ ! -e "$dir/earlier/SHA256SUMS" ] || return 0
-	rm -rf "$dir/source"
+	[ ! -e "$dir/earlier/$commit" ] || return 0
+	rm -rf "$dir/source" "$dir/earlier"
 	git clone --quiet --shared --no-checkout . "$dir/source"
-	git -C "$dir/source" checkout --quiet 3591802
+	git -C "$dir/source" checkout --quiet "$commit"
 	OUT=$dir/earlier "$dir/source/cmd/packaging/build.sh" "$arch"
+	touch "$dir/earlier/$commit"
 	rm -rf "$dir/source"
 }
 

@@ -12,6 +12,7 @@ set -u
 cd "$(dirname "$0")/../../.." || exit 1
 . tests/system/packages/common.bash
 page=cmd/manual/install.md
+containers_page=cmd/manual/containers.md
 dir=$PWD/build/packages
 arch=$(go env GOHOSTARCH) && commit=$(git rev-parse --short=12 HEAD) || exit 1
 built=(amd64 arm64)
@@ -26,6 +27,9 @@ main() {
 	step reproducible build_elsewhere
 	step contents check_contents
 	step program check_programs
+	step archive check_archive
+	step make check_make
+	step licenses check_licenses
 	step libdlm check_libdlm
 	step jar check_jar
 	step maven check_maven
@@ -99,8 +103,8 @@ check_contents() {
 	grep -q ' \./usr/share/doc/lockfs/examples/scripts/cron-once\.sh$' <<<"$list" || return 1
 	[ "$(dpkg-deb --info "${package[0]}" conffiles)" = /etc/lockfs/lockfs.toml ] || return 1
 	[ "$(dpkg-deb --field "${package[0]}" Maintainer)" = "$DEBFULLNAME <$DEBEMAIL>" ] || return 1
-	# The installation page must name the image file, and the Kubernetes manifest the image.
-	grep -F "oci-archive:$(basename "${image[0]/$arch/amd64}")" "$page" || return 1
+	# The page on containers must name the image file, and the Kubernetes manifest the image.
+	grep -F "oci-archive:$(basename "${image[0]/$arch/amd64}")" "$containers_page" || return 1
 	tar --to-stdout -xf "${image[0]}" index.json | grep -F "\"$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)\""
 }
 
@@ -112,9 +116,73 @@ check_programs() {
 		program=$dir/lockfs-$a
 		tar --to-stdout -xzf "$dir"/first/*_"$a".tar.gz --wildcards '*/bin/lockfs' >"$program" && chmod +x "$program" || return 1
 		check_machine "$a" "$program" || return 1
-		! readelf --program-headers "$program" | grep -E 'INTERP|DYNAMIC' || return 1 # must be statically linked
+		check_static "$program" || return 1
 	done
 	"$dir/lockfs-$arch" version | grep -F "($commit"
+}
+
+check_static() {
+	local headers
+	headers=$(readelf --program-headers "$1") || return 1
+	! grep -E 'INTERP|DYNAMIC' <<<"$headers" || { echo "$1 is dynamically linked"; return 1; }
+}
+
+# check_archive unpacks the archive as the installation page does, and runs its mount helper.
+check_archive() {
+	local prefix=$dir/archive
+	rm -rf "$prefix"
+	mkdir "$prefix"
+	tar -xzf "$dir"/first/*_"$arch".tar.gz --directory="$prefix" --strip-components=1
+	[ "$prefix/sbin/mount.lockfs" -ef "$prefix/bin/lockfs" ] || { echo "the archive lacks sbin/mount.lockfs"; return 1; }
+	prints 'mount -t lockfs' "$prefix/sbin/mount.lockfs" --help
+	rm -rf "$prefix"
+}
+
+# check_make checks that make builds a static binary even where cgo is on, as it is by default on a
+# machine with a C compiler.
+check_make() { CGO_ENABLED=1 MAKEFLAGS='' make build && check_static build/lockfs; }
+
+# check_licenses checks that the archive has the license and NOTICE files of Go and of each module in
+# its binary, and that the .deb and the image have the same files.
+check_licenses() {
+	local doc=share/doc/lockfs root=$dir/licenses kind layer module version source
+	local licenses=$root/archive/$doc/third-party-licenses.txt image=("$dir"/first/*_"$arch".image.tar)
+	rm -rf "$root"
+	mkdir -p "$root"/{archive,deb,image}
+	tar -xzf "$dir"/first/*_"$arch".tar.gz --directory="$root/archive" --strip-components=1
+	dpkg-deb --extract "$dir"/first/lockfs_*_"$arch".deb "$root/deb"
+	layer=$(tar --to-stdout -xf "${image[0]}" manifest.json | grep -oP '"Layers":\["\K[^"]+')
+	tar --to-stdout -xf "${image[0]}" "$layer" | tar -xz --directory="$root/image"
+	for kind in deb image; do
+		cmp "$licenses" "$root/$kind/usr/$doc/third-party-licenses.txt"
+		contains_files "$(<"$root/$kind/usr/$doc/copyright")" LICENSE
+	done
+	contains_files "$(<"$root/archive/$doc/copyright")" LICENSE
+
+	version=$(cat cmd/packaging/go-toolchain)
+	contains_files "$(section_of "$licenses" "Go ${version#go}")" "$(GOTOOLCHAIN=$version go env GOROOT)/LICENSE"
+	go version -m "$root/archive/bin/lockfs" | awk '$1 == "dep" {print $2, $3}' | grep . >"$root/modules"
+	shopt -s nullglob
+	while read -r module version; do
+		grep -x "Source: https://.*/$module@$version" "$licenses"
+		source=$(go list -m -f '{{.Dir}}' "$module")
+		contains_files "$(section_of "$licenses" "$module $version")" "$source"/{LICENSE,COPYING,NOTICE}*
+	done <"$root/modules"
+	rm -rf "$root"
+}
+
+# section_of FILE TITLE prints a section of third-party-licenses.txt.
+section_of() {
+	awk -v title="$2" '/^Source: https:/ {is_inside = (previous == title)} is_inside {print} {previous = $0}' "$1"
+}
+
+# contains_files TEXT FILE… succeeds if there is a file, and TEXT contains the whole of each.
+contains_files() {
+	local file
+	[ $# -gt 1 ] || { echo "there is no license file to compare"; return 1; }
+	for file in "${@:2}"; do
+		[[ $1 == *"$(<"$file")"* ]] || { echo "the text of $file is missing"; return 1; }
+	done
 }
 
 # check_libdlm inspects each architecture's libdlm package, and builds the program `counter` against
@@ -202,7 +270,7 @@ with_podman() {
 	trap 'rm -rf "$work"' EXIT
 	export work packages
 	export -f podman
-	mkdir "$work/tmp" && on_page "$page" mkdir >"$work/command" || return 1
+	mkdir "$work/tmp" && on_page "$containers_page" mkdir >"$work/command" || return 1
 	timeout -k 10 300 unshare --mount --net --pid --fork --mount-proc --kill-child --propagation private \
 		bash -c 'mount --make-rshared / && ip link set lo up && exec "$0"' "tests/system/packages/$1"
 }
@@ -219,9 +287,9 @@ install_with_go() {
 	mkdir -p "$proxy" && cp go.mod "$proxy/$version.mod" && touch "$proxy/list" &&
 		git archive --format=zip --prefix="$module@$version/" --output="$proxy/$version.zip" "$commit" . "${nested[@]}" &&
 		git log -1 --format="{\"Version\": \"$version\", \"Time\": \"%cI\"}" "$commit" >"$proxy/$version.info" &&
-		cp "$proxy/$version.info" "$proxy/../@latest" && command=$(on_page "$page" go) || return 1
+		cp "$proxy/$version.info" "$proxy/../@latest" && command=$(on_page "$page" 'CGO_ENABLED=0 go') || return 1
 	(cd "$work" && GOBIN=$work GONOSUMDB=$module GOPROXY="file://$work/proxy,$(go env GOPROXY)" sh -c "$command") || return 1
-	"$work/lockfs" version | grep -F "($commit, "
+	check_static "$work/lockfs" && "$work/lockfs" version | grep -F "($commit, "
 }
 
 main "$@"

@@ -18,12 +18,29 @@ export DO_NOT_TRACK=1 DENO_NO_UPDATE_CHECK=1 DENO_DIR=$tools/deno-cache
 bin=$tools/runtimes
 mkdir -p "$bin"
 
+# wrap NAME PATH [FLAG…]: makes the command NAME run a program.
+wrap() {
+	printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$2" "${*:3}" >"$bin/$1"
+	chmod +x "$bin/$1"
+}
+
 # provide NAME PACKAGE PROGRAM [FLAG…]: makes the command NAME run a program from conda-forge.
 provide() {
 	local directory=runtime-${2/=/-}
 	conda_install "$directory" "$3" "$2"
-	printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$tools/$directory/bin/$3" "${*:4}" >"$bin/$1"
-	chmod +x "$bin/$1"
+	wrap "$1" "$tools/$directory/bin/$3" "${@:4}"
+}
+
+# provide_bun uses Bun's own build, because conda-forge's 1.3.11 crashes in any worker.terminate().
+provide_bun() {
+	local package prefix=$tools/runtime-bun
+	package=@oven/bun-linux-$(uname -m | sed s/x86_64/x64/)
+	local program=$prefix/node_modules/$package/bin/bun
+	install_node
+	[ -x "$program" ] ||
+		npm install --prefix "$prefix" --loglevel=error --ignore-scripts --no-audit --no-fund "$package@1.3.14"
+	wrap node "$program"
+	wrap js-test "$program" test --timeout 120000
 }
 
 # test_java VERSION: runs Java's tests with a JDK from conda-forge, and the machine's python3 and node.
@@ -33,8 +50,7 @@ test_java() {
 	local -x JAVA_HOME=$tools/runtime-openjdk-$1/lib/jvm
 	go test -count=1 -run . ./tests/e2e/javaunit
 	go test -count=1 -timeout 0 ./tests/e2e/apps \
-		-run '^Test(Java.*|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$' \
-		-skip 'TestGuarantees/(_0\.|through_an_upgrade)' # those daemons are too old for the package
+		-run '^Test(Java.*|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
 }
 
 rounds=(newest free-threaded pypy-bun oldest-deno java-21 java-25)
@@ -58,8 +74,7 @@ for round; do
 		;;
 	pypy-bun)
 		provide python3 pypy3.9 pypy3
-		provide node bun=1.3 bun
-		provide js-test bun=1.3 bun test --timeout 120000
+		provide_bun
 		;;
 	oldest-deno)
 		# Deno needs the second flag only because the package is not in node_modules here.
@@ -73,5 +88,5 @@ for round; do
 		;;
 	esac
 	PATH=$bin:$PATH LOCKFS_TEST_JS_RUNNER=js-test go test -count=1 -timeout 0 ./tests/e2e/apps \
-		-run '^Test(PythonSuite|PythonCoordination|PythonTasks|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|PythonFollowsDirectories|NodeFollowsDirectories|DirectoryFollowersSeeEachKindOfChange|DirectoryFollowersExplainWhatTheyCannotFollow|SlotWaitersPassADeadHost|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
+		-run '^Test(PythonSuite|PythonCoordination|PythonTasks|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|NodeWorkerLosesItsLocksWhenTerminated|NodeLocksThroughAReadOnlyMount|PythonFollowsDirectories|NodeFollowsDirectories|NodeMemberAndFollowerOutlastOutages|DirectoryFollowersSeeEachKindOfChange|DirectoryFollowersExplainWhatTheyCannotFollow|SlotWaitersPassADeadHost|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
 done

@@ -63,7 +63,7 @@ class Host:
         command = (
             f"nsenter --net=/run/netns/{self.name} {LOCKFS} mount --mkdir {self.mount}"
             f" --data-dir {self._data_dir} --name {self.name} --bind 10.77.0.{self.number}:7420"
-            " --insecure --voters 1"
+            " --insecure --voters 1 --protect-mount-point=false"
         )
         if self.number > 1:
             command += " --join 10.77.0.1"

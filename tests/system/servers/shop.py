@@ -58,7 +58,7 @@ def coordinate() -> str:
     """Use what the package offers beyond plain locks."""
     mark = uuid.uuid4().bytes
     with partner.lock(timeout=60), counters.lock_directory(timeout=60):
-        with counters.lock("mark", mode="pr", timeout=60, invalidate_on_error=True) as lock:
+        with counters.lock("mark", mode="pr", timeout=60) as lock:
             lock.convert("ex", timeout=60)
             lock.set_value(mark)
             leader = next(counters.observe("mark"))

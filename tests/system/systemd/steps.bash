@@ -2,6 +2,8 @@
 # left.
 install_page=cmd/manual/install.md
 cluster_page=cmd/manual/cluster.md
+membership_page=cmd/manual/membership.md
+systemd_page=cmd/manual/systemd.md
 
 run_steps() {
 	local name
@@ -99,9 +101,9 @@ test_install() {
 	has lockfs ActiveState inactive
 	{ settings 1; echo "drain = '2m'"; } >"$root/etc/lockfs/lockfs.toml"
 	start_peers
-	type_from $install_page 'systemctl enable'
+	type_from $membership_page 'systemctl enable'
 	await prints 'waiting to join' show lockfs StatusText
-	type_from $cluster_page 'lockfs init'
+	type_from $membership_page 'lockfs init'
 	await has lockfs ActiveState active
 	await prints 2 on sh -c 'lockfs hosts | grep -c " voter "'
 	hold
@@ -161,7 +163,6 @@ test_from_a_shell() {
 
 test_going_back() {
 	replaces_daemon install_version earlier
-	has lockfs WatchdogUSec 0
 	replaces_daemon install_version present
 	await has lockfs WatchdogUSec 30s
 }
@@ -173,25 +174,22 @@ test_policy() {
 	release
 }
 
-# test_released_units runs the current binary with each release's unit files.
+# test_released_units runs the current binary with the last release's unit files.
 test_released_units() {
-	local commit units
-	for commit in $(grep -oE '[0-9a-f]{40}' tests/support/released/released.go); do
-		units=$commit:examples/systemd
-		git cat-file -e "$units/lockfs.service" 2>/dev/null || units=$commit:examples # before 0.8
-		on systemctl stop lockfs
-		git show "$units/lockfs.service" | sed 's,/usr/local/bin/,/usr/bin/,' >"$root/etc/systemd/system/lockfs.service"
-		git show "$units/locks.mount" >"$root/etc/systemd/system/locks.mount" || true # an empty file masks the unit
-		on systemctl daemon-reload
-		on systemctl start lockfs
-		hold
-		if grep -q ^ExecReload "$root/etc/systemd/system/lockfs.service"; then replaces_daemon on systemctl reload lockfs; fi
-		on systemctl stop --no-block lockfs
-		await has lockfs StatusText draining
-		release
-		await has lockfs ActiveState inactive
-		has lockfs Result success
-	done
+	local units
+	units=$(last_release_commit):examples/systemd
+	on systemctl stop lockfs
+	git show "$units/lockfs.service" | sed 's,/usr/local/bin/,/usr/bin/,' >"$root/etc/systemd/system/lockfs.service"
+	git show "$units/locks.mount" >"$root/etc/systemd/system/locks.mount"
+	on systemctl daemon-reload
+	on systemctl start lockfs
+	hold
+	replaces_daemon on systemctl reload lockfs
+	on systemctl stop --no-block lockfs
+	await has lockfs StatusText draining
+	release
+	await has lockfs ActiveState inactive
+	has lockfs Result success
 	rm "$root"/etc/systemd/system/{lockfs.service,locks.mount}
 	on systemctl daemon-reload
 	on systemctl start lockfs
@@ -199,7 +197,7 @@ test_released_units() {
 
 # unit_of_page NAME [COMMIT] prints a unit file from the manual, either the current one or that of
 # COMMIT.
-unit_of_page() { { [ $# = 1 ] && cat $install_page || git show "$2:cmd/daemon/SYSTEMD.md"; } | sed -n "/^# $1\$/,/^\`\`\`\$/p" | sed '$d'; }
+unit_of_page() { { [ $# = 1 ] && cat $systemd_page || git show "$2:cmd/daemon/SYSTEMD.md"; } | sed -n "/^# $1\$/,/^\`\`\`\$/p" | sed '$d'; }
 
 # sandboxed SETTING… runs a service that makes a file and locks it.
 sandboxed() {
@@ -220,7 +218,7 @@ test_sandboxes() {
 
 test_posix_mount() {
 	on mkdir /run/systemd/system/lockfs.service.d
-	sed -n '/^### Add the .posix mount/,/^Then/p' $install_page | grep -E '^(\[|Exec)' | on tee /run/systemd/system/lockfs.service.d/x.conf
+	sed -n '/^### Add the .posix mount/,/^Then/p' $systemd_page | grep -E '^(\[|Exec)' | on tee /run/systemd/system/lockfs.service.d/x.conf
 	on systemctl daemon-reload
 	on systemctl restart lockfs
 	on systemctl reload lockfs

@@ -1,6 +1,6 @@
-# Steps for run.sh that do what the installation page warns against. They use the functions of
+# Steps for run.sh that do what the page on systemd warns against. They use the functions of
 # steps.bash. Each begins and ends with the daemon and the service job running.
-# shellcheck disable=SC2154 # run.sh and steps.bash set root, dir and install_page
+# shellcheck disable=SC2154 # run.sh and steps.bash set root, dir and systemd_page
 
 # is_down UNIT succeeds if a unit is inactive, and systemd is not about to start it.
 is_down() { has "$1" ActiveState inactive && has "$1" Job ''; }
@@ -39,7 +39,7 @@ test_requires() {
 	done
 }
 
-mask_daemon() { on bash -c "$(grep -o 'systemctl mask [^`]*' "$install_page")"; }
+mask_daemon() { on bash -c "$(grep -o 'systemctl mask [^`]*' "$systemd_page")"; }
 
 # test_mask lets a timer start the stopped daemon, and then prevents that as the manual says.
 test_mask() {
@@ -102,7 +102,7 @@ test_fstab() {
 	local daemon
 	on systemctl disable --now lockfs
 	cp "$root/etc/fstab" "$dir/fstab"
-	grep '^lockfs /locks lockfs ' "$install_page" >>"$root/etc/fstab"
+	grep '^lockfs /locks lockfs ' "$systemd_page" >>"$root/etc/fstab"
 	on systemctl daemon-reload
 	on systemctl start today
 	await is_held today

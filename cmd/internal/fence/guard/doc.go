@@ -9,8 +9,12 @@
 // Nothing that can block runs under the guard's mutex: logging, disk writes and responses to a
 // daemon each have their own goroutine. Killing a holder never depends on a response from a mount.
 //
+// The default fence has a guard process of its own, which reads the daemon's roster instead of
+// receiving messages. Each daemon starts one, so a reload replaces it.
+//
 // Where to find what:
 //
+//   - the default fence: default_guard.go, sweep.go
 //   - the messages: protocol.go; how a daemon reaches the guard: connect.go
 //   - the process and its connections: process.go, requests.go
 //   - the holders and their deadlines: guard.go; killing them: termination.go, kill_attempt.go

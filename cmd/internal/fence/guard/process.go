@@ -32,6 +32,9 @@ func init() {
 	if len(os.Args) != 2 || os.Args[0] != processName {
 		return
 	}
+	if os.Args[1] == defaultArgument {
+		os.Exit(defaultMain())
+	}
 	if err := runProcess(os.Args[1]); err != nil {
 		fmt.Println(err)
 		os.Exit(1)

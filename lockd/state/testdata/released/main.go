@@ -1,7 +1,6 @@
 // Command released runs the state machine of a released version, for the test that compares the
 // present version with it. It is built with that version's package state, never with the present
-// one, and with a file names_*.go, which has the names that differ between versions. It
-// answers requests on its standard input.
+// one. It answers requests on its standard input.
 package main
 
 import (
@@ -34,19 +33,10 @@ type Reply struct {
 	Snapshot []byte
 }
 
-// stepCounter is a state of format level 4 or higher, see stepEdits in released_test.go.
-type stepCounter interface {
-	SetStepsPerEntry(int)
-	SpentSteps() [3]int
-}
-
 func apply(s *state.State, q Request, r *Reply) error {
 	defer func() { r.Crashed = recover() != nil }()
-	counter, countsSteps := any(s).(stepCounter)
-	if countsSteps {
-		counter.SetStepsPerEntry(q.Budget)
-		defer func() { r.Steps = counter.SpentSteps() }()
-	}
+	s.SetStepsPerEntry(q.Budget)
+	defer func() { r.Steps = s.SpentSteps() }() // see exportSpentSteps in released_test.go
 	_, err := s.Apply(q.Index, q.Entry)
 	return err
 }
@@ -70,7 +60,7 @@ func main() {
 				s = nil
 			}
 		case q.Snapshot != nil:
-			s, err = readSnapshot(bytes.NewReader(q.Snapshot))
+			s, err = state.ReadSnapshot(bytes.NewReader(q.Snapshot))
 		default:
 			s = state.New()
 		}

@@ -1,7 +1,8 @@
-"""The Python client of packages.go: keys.py LIBRARY ADDRESS KEY TASKS SECONDS."""
+"""The Python client of packages.go: keys.py LIBRARY ADDRESS KEY TASKS SECONDS RATE HOLD."""
 
 import itertools
 import os
+import random
 import sys
 import time
 from collections.abc import Callable
@@ -13,7 +14,6 @@ import lockfs
 import redis
 
 SLOT_COUNT = 100
-SLOT_SECONDS = 0.1
 
 
 def connect(library: str, address: str) -> Callable[[str], AbstractContextManager[object]]:
@@ -37,26 +37,42 @@ def open_semaphore(library: str, address: str) -> Callable[[str], AbstractContex
     return lambda _: slots.lock(timeout=60)
 
 
-library, address, fixed_key, tasks, seconds = sys.argv[1:]
+library, address, fixed_key, tasks, seconds = sys.argv[1:6]
+rate, hold = map(float, sys.argv[6:])
 is_semaphore = fixed_key == "semaphore"
 lock = open_semaphore(library, address) if is_semaphore else connect(library, address)
 numbers = itertools.count()
 pid = os.getpid()
+waits: list[int] = []  # in microseconds
 
 
 def lock_until(end: float) -> None:
     while time.monotonic() < end:
         new_key = f"{pid}-{next(numbers)}"
         with lock(fixed_key or new_key):
-            if is_semaphore:
-                time.sleep(SLOT_SECONDS)
+            if hold:
+                time.sleep(hold)
+
+
+def lock_at_random_until(end: float) -> None:
+    due = time.monotonic()
+    while (due := due + random.expovariate(rate / int(tasks))) < end:
+        start = due
+        if (early := due - time.monotonic()) > 0:
+            time.sleep(early)
+            start = time.monotonic()
+        with lock(f"{pid}-{next(numbers)}"):
+            waits.append(round((time.monotonic() - start) * 1e6))
+            if hold:
+                time.sleep(hold)
 
 
 with lock("warm-up"):  # This starts the package's threads.
     pass
 print("ready", flush=True)
 sys.stdin.readline()
+task = lock_at_random_until if rate else lock_until
 with ThreadPoolExecutor(int(tasks)) as pool:
-    list(pool.map(lock_until, [time.monotonic() + float(seconds)] * int(tasks)))
-print(next(numbers), flush=True)
+    list(pool.map(task, [time.monotonic() + float(seconds)] * int(tasks)))
+print(next(numbers), *waits, flush=True)
 sys.stdin.read()

@@ -144,6 +144,26 @@ final class Actor {
   }
 
   private void lock(Step step) throws InterruptedException {
+    if (step.has("closes")) {
+      lockAndClose(step);
+      return;
+    }
+    Call call = new Call(step);
+    try {
+      locks.withLock(step.name(), optionsOf(step), lock -> {
+        call.end();
+        if (!step.has("cancelAfter")) {
+          extend(step, lock);
+          failIfAsked(runBlock(step, lock));
+        }
+        return null;
+      });
+    } finally {
+      call.end();
+    }
+  }
+
+  private void lockAndClose(Step step) throws InterruptedException {
     HeldLock lock;
     Call call = new Call(step);
     try {
@@ -174,7 +194,9 @@ final class Actor {
       }
     };
     try {
-      if (step.has("ttl")) {
+      if (step.has("invalidate") || step.has("keepValid")) {
+        locks.lead(step.name(), optionsOf(step), work);
+      } else if (step.has("ttl")) {
         locks.lead(step.name(), step.millis("ttl"), work);
       } else {
         locks.lead(step.name(), work);
@@ -193,7 +215,11 @@ final class Actor {
       lock.setValue(resignation.text("value").getBytes(UTF_8));
     }
     if (campaign.has("ttl")) {
-      lock.renew();
+      try {
+        lock.renew();
+      } catch (LockLostException expected) {
+        return;
+      }
       throw new WorkException();
     }
   }
@@ -239,6 +265,9 @@ final class Actor {
     Options options = Options.DEFAULT;
     if (step.text("mode").equals("pr")) {
       options = options.asShared();
+    }
+    if (step.has("invalidate") || step.has("keepValid")) {
+      options = options.withInvalidateOnError(step.has("invalidate"));
     }
     if (step.has("try")) {
       options = options.withTimeout(Duration.ZERO);

@@ -68,6 +68,22 @@ async function resign(lock, campaign, { ttl }, { value }) {
 	}
 }
 
+/** Does what `await using` does, which older versions of Node.js cannot parse. */
+async function useAndDispose(lock, work) {
+	try {
+		await work(lock);
+	} finally {
+		await lock[Symbol.asyncDispose]();
+	}
+}
+
+/**
+ * @typedef {object} Block
+ * @property {AbortSignal} signal tells of a loss
+ * @property {AbortController} controller of the call that took the locks
+ * @property {Record<string, lockfs.Lock>} locks
+ */
+
 class Actor {
 	/** @type {lockfs.Sublocks | undefined} */
 	explicitLock;
@@ -75,7 +91,7 @@ class Actor {
 	followers = [];
 	#scenario;
 	#outcome = "ok";
-	/** @type {{signal: AbortSignal, locks: Record<string, lockfs.Lock>}[]} */
+	/** @type {Block[]} */
 	#blocks = [];
 	#controller = new AbortController();
 	#releasedLock;
@@ -129,9 +145,10 @@ class Actor {
 
 	async #call(step) {
 		const { locks, directory, slots, actors } = this.#scenario;
-		const { name, keys, mode, ttl, detect = false, invalidate = false } = step;
+		const { name, keys, mode, ttl, detect = false } = step;
 		const limits = { timeout: step.try ? 0 : step.timeout, signal: this.#controller.signal };
-		const terms = { ttl, detectDeadlocks: detect, invalidateOnError: invalidate };
+		const terms = { ttl, detectDeadlocks: detect };
+		if (step.invalidate || step.keepValid) terms.invalidateOnError = !step.keepValid;
 		const options = { ...limits, ...terms };
 		const access = step.shorthand ? { shared: mode === "pr" } : { mode };
 		const locker = step.through ? actors.get(step.through).explicitLock : locks;
@@ -141,18 +158,25 @@ class Actor {
 
 		switch (step.op) {
 			case "lock":
+				if (step.closes) {
+					// If it is passed, it makes `await using` mark the value even at a normal end.
+					if (step.invalidate) delete options.invalidateOnError;
+					return useAndDispose(await locker.acquire(name, { ...options, ...access }), workOn(name));
+				}
 				return locker.using(name, { ...options, ...access }, workOn(name));
 			case "lockAll":
 				return locker.usingAll(keys, { ...options, ...access }, (set) =>
 					work(set, Object.fromEntries(keys.map((key) => [key, set.get(key)]))),
 				);
 			case "lockDirectory":
-				options.inherit = !step.explicit;
+				if (step.explicit) options.inherit = false;
 				return directory.usingDirectory({ ...options, ...access }, workOn("directory"));
 			case "lockSlot":
 				return slots.using(options, workOn("slot"));
 			case "lead":
 				return locks.lead(name, { ...terms, signal: controller.signal }, workOn(name));
+			case "abort":
+				return this.#blocks.at(-1).controller.abort(new CanceledError());
 			case "convert":
 				return this.#convert(step, limits);
 			case "renew":
@@ -175,7 +199,7 @@ class Actor {
 		if (step.cancelAfter) return;
 		if (step.extend) await held.renew(step.extend);
 		if (step.explicit) this.explicitLock = this.#scenario.sublocksOf(held);
-		this.#blocks.push({ signal: held.signal, locks });
+		this.#blocks.push({ signal: held.signal, controller, locks });
 		this.#outcome = "ok";
 		const end = await this.#serve();
 		this.#blocks.pop();
@@ -203,11 +227,11 @@ class Scenario {
 		if (directory) {
 			this.locks = new lockfs.Locks(`${directory}/keys`, { keepValues });
 			this.slots = new lockfs.Slots(`${directory}-slots`, slotCount);
-			if (locksParent) this.directory = new lockfs.Locks(directory, { keepValues: true });
+			if (locksParent) this.directory = new lockfs.Locks(directory);
 		} else {
 			this.locks = new lockfs.FakeLocks({ keepValues });
 			this.slots = new lockfs.FakeSlots(slotCount);
-			if (locksParent) this.directory = new lockfs.FakeLocks({ keepValues: true });
+			if (locksParent) this.directory = new lockfs.FakeLocks();
 		}
 		this.directory ??= this.locks;
 		this.actors = new Map(actors.map((number) => [number, new Actor(this)]));

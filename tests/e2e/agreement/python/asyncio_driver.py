@@ -6,6 +6,7 @@ import asyncio
 import json
 import sys
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -103,11 +104,10 @@ class Actor(common.BaseActor):
     async def resign(self, lock: Any, step: Step) -> None:
         """End a leader's function; see model_leaders_test.go."""
         self.task.cancel()
-        try:
+        with suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
-        finally:
-            if "value" in step:
-                await lock.aset_value(step["value"].encode())
+        if "value" in step:
+            await lock.aset_value(step["value"].encode())
 
 
 class Scenario(common.BaseScenario):

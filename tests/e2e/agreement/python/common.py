@@ -64,7 +64,9 @@ class BaseActor:
         if step["op"] == "lockAll":
             return locks.lock_all(step["keys"], **options)
         if step["op"] == "lockDirectory":
-            return self.scenario.directory.lock_directory(inherit="explicit" not in step, **options)
+            if "explicit" in step:
+                options["inherit"] = False
+            return self.scenario.directory.lock_directory(**options)
         raise ValueError(f"unknown step {step}")
 
     def enter_block(self, step: Step, held: Any) -> None:
@@ -113,11 +115,11 @@ class BaseScenario:
         locks_parent = "locksParent" in step
         if path := step.get("directory"):
             self.locks = lockfs.Locks(f"{path}/keys", keep_values=keep_values)
-            self.directory = lockfs.Locks(path, keep_values=True) if locks_parent else self.locks
+            self.directory = lockfs.Locks(path) if locks_parent else self.locks
             self.slots = lockfs.Slots(f"{path}-slots", step["slotCount"])
         else:
             self.locks = lockfs.FakeLocks(keep_values=keep_values)
-            self.directory = lockfs.FakeLocks(keep_values=True) if locks_parent else self.locks
+            self.directory = lockfs.FakeLocks() if locks_parent else self.locks
             self.slots = lockfs.FakeSlots(step["slotCount"])
         self.is_closed = False
         self.yields: dict[str, list[str]] = {}
@@ -151,11 +153,10 @@ def timeout_of(step: Step) -> float | None:
 
 def terms_of(step: Step) -> dict[str, Any]:
     """Return the options that lead has in common with the other requests."""
-    return {
-        "ttl": seconds_of(step, "ttl"),
-        "detect_deadlocks": "detect" in step,
-        "invalidate_on_error": "invalidate" in step,
-    }
+    terms = {"ttl": seconds_of(step, "ttl"), "detect_deadlocks": "detect" in step}
+    if "invalidate" in step or "keepValid" in step:
+        terms["invalidate_on_error"] = "invalidate" in step
+    return terms
 
 
 def follower_name(step: Step) -> str:

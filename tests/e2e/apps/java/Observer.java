@@ -12,7 +12,7 @@ import java.util.stream.Stream;
 record Observer(Path directory) {
   /** Returns a descriptor that holds the key. */
   InputStream hold(String key) throws IOException {
-    return new FileInputStream(directory.resolve(key + "@ex,create,nodlckwt").toFile());
+    return new FileInputStream(directory.resolve(key + "@ex,create,key,nodlckwt").toFile());
   }
 
   int holders(String key) throws IOException {

@@ -129,7 +129,6 @@ public final class Traps {
         String value = new String(lock.value(), UTF_8);
         Support.check(lock.isValid() && value.equals(last), value + " is valid, and is " + last);
         for (int write = 0; write < 5; write++) {
-          // An empty value needs a second descriptor. Every other round ends with one.
           last = (round + write) % 2 == 0 ? "" : round + "." + write;
           lock.setValue(last.getBytes(UTF_8));
         }
@@ -153,7 +152,7 @@ public final class Traps {
     child.get();
   }
 
-  /** Loading the library starts a child, which the test then finds to have the lock. */
+  /** Loading the library starts a child, which inherits the descriptors. */
   private void closeWithChildren(String library) throws Exception {
     HeldLock first = lock();
     Process child = new ProcessBuilder("sleep", "600").start();
@@ -162,8 +161,10 @@ public final class Traps {
     child.destroy();
 
     HeldLock second = lock();
+    locks.lock("unclosed", Options.DEFAULT);
     System.load(library);
     second.close();
+    Support.await("the native child keeps no lock", () -> observer.holders(KEY) == 0);
   }
 
   private HeldLock lock() throws InterruptedException {

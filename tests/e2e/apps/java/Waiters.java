@@ -144,6 +144,7 @@ public final class Waiters {
       lock.setValue(new byte[] {1});
       locks.lock("another key", Options.DEFAULT).close();
       Support.check(requests.stream().noneMatch(Future::isDone), "nobody has passed the holder");
+      lock.setValue(new byte[0]);
     }
     for (Future<Void> result : requests) {
       result.get();

@@ -1,6 +1,7 @@
-// Tests of the calls that need lockfs 0.10, with the mount point in $M. Those declared with `both`
+// Tests of the calls for coordination, with the mount point in $M. Those declared with `both`
 // run on the mount and on the stand-ins, so that the two cannot drift apart.
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
@@ -94,35 +95,28 @@ both("failed work ends with the release of a wrapper", async ({ keeper }) => {
 		const lock = await acquire(...args);
 		return { ...lock, release: () => lock.release().then(() => releaseCount++) };
 	};
-	await assert.rejects(keeper.using("a", { invalidateOnError: true }, fail), URIError);
+	await assert.rejects(keeper.using("a", fail), URIError);
 	assert.equal(releaseCount, 1);
 	assert.equal(await isValid(keeper, "a"), false);
 });
 
-mounted(
-	"a reader has no writable descriptor, but can write after a conversion",
-	async ({ top, keeper }) => {
-		const bystander = await keeper.acquire("a", { mode: "nl" });
-		await keeper.using("a", { shared: true }, async (lock) => {
-			// The permissions of such a link show how its descriptor was opened.
-			const find = `find /proc/${process.pid}/fd -lname '${top}/kept/a@pr*' -printf %m; true`;
-			assert.equal((await run("sh", ["-c", find])).stdout, "500");
-
-			await lock.convert("ex");
-			for (const value of ["a long value", "short", "", "last"]) {
-				await lock.setValue(value);
-				assert.equal(String(await keeper.readValue("a")), value);
-			}
-		});
-		await bystander.release();
-	},
-);
+both("a reader can write after a conversion", async ({ keeper }) => {
+	const bystander = await keeper.acquire("a", { mode: "nl" });
+	await keeper.using("a", { shared: true }, async (lock) => {
+		await lock.convert("ex");
+		for (const value of ["a long value", "short", "", "last"]) {
+			await lock.setValue(value);
+			assert.equal(String(await keeper.readValue("a")), value);
+		}
+	});
+	await bystander.release();
+});
 
 // Directories
 
-both("an explicit directory admits only its sublocks", async ({ locks }) => {
+both("a directory admits only its sublocks", async ({ locks }) => {
 	let outsider;
-	const released = await locks.usingDirectory({ inherit: false }, async (directory) => {
+	const released = await locks.usingDirectory(async (directory) => {
 		assert.equal(await isFree(locks, "a"), false);
 		outsider = locks.using("a", () => {});
 		await aborted(directory.wanted);
@@ -136,11 +130,41 @@ both("an explicit directory admits only its sublocks", async ({ locks }) => {
 	await assert.rejects(released.acquire("a"), /was released/);
 });
 
-both("an explicit directory adopts no task", ({ locks }) =>
-	locks.using("a", () =>
-		assert.rejects(locks.acquireDirectory({ inherit: false, timeout: 0 }), BusyError),
-	),
+both("another job of a leader does not pass a directory", ({ locks, keeper }) =>
+	keeper.lead("leader", async () => {
+		const directory = await locks.acquireDirectory();
+		assert.equal(await isFree(locks, "a"), false);
+		await directory.release();
+		await locks.using("a", () => assert.rejects(locks.acquireDirectory({ timeout: 0 }), BusyError));
+	}),
 );
+
+both("the other ways to pass a directory show the sublock", async ({ locks }) => {
+	const refusal = { name: "TypeError", message: /directory\.using\(key, work\)/ };
+	await assert.rejects(locks.usingDirectory({ inherit: true }, assert.fail), refusal);
+	await locks.usingDirectory(({ run }) => assert.throws(() => run(assert.fail), refusal));
+	await locks.usingAll(["a"], ({ run }) => assert.throws(() => run(assert.fail), refusal));
+});
+
+both("a callback that waits for its own lock is shown the sublock", async ({ locks, keeper }) => {
+	const refusal = { name: "DeadlockError", message: /directory\.using\(key, work\)/ };
+	let stranger;
+	const outside = AsyncResource.bind(() => locks.using("a", () => "granted"));
+	const waitForKeys = () =>
+		locks.usingDirectory({ shared: true }, async () => {
+			const reader = await locks.acquire("c", { shared: true });
+			stranger = outside();
+			await Promise.all([
+				assert.rejects(locks.using("b", assert.fail), refusal),
+				assert.rejects(reader.convert("ex"), refusal),
+			]);
+			await reader.release();
+		});
+	const waitForDirectory = () =>
+		keeper.using("a", () => assert.rejects(keeper.usingDirectory(assert.fail), refusal));
+	await Promise.all([waitForKeys(), waitForDirectory()]);
+	assert.equal(await stranger, "granted");
+});
 
 both("a lost directory has no new sublocks", async ({ locks, revokeDirectory }) => {
 	const directory = await locks.acquireDirectory();
@@ -158,8 +182,7 @@ mounted("sublocks reach a subdirectory", ({ top, locks }) =>
 	}),
 );
 
-both("a directory excludes the keys of other tasks", async ({ locks }) => {
-	assert.ok(await locks.usingDirectory(() => isFree(locks, "a")));
+both("a sublock passes the keys that wait for its directory", async ({ locks }) => {
 	const directory = await locks.acquireDirectory();
 	assert.ok(directory.token > 0n);
 	await directory.setValue("migrated");
@@ -168,7 +191,7 @@ both("a directory excludes the keys of other tasks", async ({ locks }) => {
 	const served = [];
 	const outsider = locks.using("a", () => served.push("outsider"));
 	await aborted(directory.wanted);
-	await directory.run(() => locks.using("a", () => served.push("holder")));
+	await directory.using("a", () => served.push("holder"));
 	await directory.convert("pr");
 	assert.equal(await isFree(locks, "b"), false);
 	await directory.release();
@@ -179,13 +202,15 @@ both("a directory excludes the keys of other tasks", async ({ locks }) => {
 both(
 	"a directory waits for keys, whose holders can nest more",
 	async ({ locks, revokeDirectory }) => {
-		const key = await locks.acquire("a", { shared: true });
-		assert.ok(await isGranted(locks.acquireDirectory({ shared: true, timeout: 0 })));
-		assert.equal(await isGranted(locks.acquireDirectory({ timeout: 0 })), false);
-		const request = locks.acquireDirectory();
-		await aborted(key.wanted);
-		await key.run(() => locks.using("b", () => {}));
-		await key.release();
+		const requestDirectory = AsyncResource.bind(() => locks.acquireDirectory());
+		let request;
+		await locks.using("a", { shared: true }, async ({ wanted }) => {
+			assert.ok(await isGranted(locks.acquireDirectory({ shared: true, timeout: 0 })));
+			assert.equal(await isGranted(locks.acquireDirectory({ timeout: 0 })), false);
+			request = requestDirectory();
+			await aborted(wanted);
+			await locks.using("b", () => {});
+		});
 
 		const directory = await request;
 		await revokeDirectory();
@@ -195,7 +220,7 @@ both(
 
 mounted("a new tenant becomes a directory, and its objects keep one order", async ({ top }) => {
 	const tenant = () => new Locks(`${top}/new/acme`, { lazy: true });
-	assert.ok(await tenant().usingDirectory(() => isFree(tenant(), "a")));
+	assert.ok(await tenant().usingDirectory(({ within }) => isFree(within(tenant()), "a")));
 	fs.rmdirSync(`${top}/new/acme`);
 	await tenant().usingDirectory(() => {});
 	assert.ok(fs.statSync(`${top}/new/acme`).isDirectory());
@@ -361,11 +386,13 @@ const nest = (locks, key) =>
 
 /** The other party locks b and then a, and returns its outcome. */
 async function checkCycleIsBroken(locks, otherParty) {
-	const ours = await locks.acquire("a");
-	const theirs = otherParty();
-	await aborted(ours.wanted);
-	const outcome = await ours.run(() => nest(locks, "b"));
-	await ours.release();
+	const startOtherParty = AsyncResource.bind(otherParty);
+	let theirs;
+	const outcome = await locks.using("a", async ({ wanted }) => {
+		theirs = startOtherParty();
+		await aborted(wanted);
+		return nest(locks, "b");
+	});
 	assert.deepEqual([outcome, await theirs].sort(), ["DeadlockError", "granted"]);
 }
 
@@ -380,36 +407,108 @@ mounted("a cycle of processes is broken on request", ({ locks, top }) =>
 
 // Unfinished work
 
-both("an error marks the value only on request", async ({ keeper }) => {
-	const options = { invalidateOnError: true };
-	await assert.rejects(keeper.using("a", fail), URIError);
-	await keeper.using("a", options, () => {});
-	await assert.rejects(keeper.using("a", { ...options, shared: true }, fail), URIError);
-	await keeper.using("b", () =>
-		assert.rejects(keeper.acquireAll(["a", "b"], { ...options, timeout: 0 }), BusyError),
-	);
-	assert.equal(await isValid(keeper, "a"), true);
+const dispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
 
-	const dispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
-	for (const failing of [
-		() => keeper.using("a", options, ({ setValue }) => setValue("half").then(fail)),
-		() => keeper.using("a", { ...options, mode: "pr" }, ({ convert }) => convert("ex").then(fail)),
-		() => keeper.usingAll(["a", "b"], options, fail),
-		() => keeper.lead("a", options, fail),
-		async () => (await keeper.acquire("a", options))[dispose]().then(fail),
-	]) {
-		await assert.rejects(failing(), URIError);
-		assert.equal(await isValid(keeper, "a"), false, String(failing));
-		await keeper.using("a", options, ({ setValue }) => setValue("repaired"));
-		assert.equal(await isValid(keeper, "a"), true);
+both(
+	"a key without a value starts as invalid, unless files are kept",
+	async ({ locks, keeper }) => {
+		assert.deepEqual([await isValid(locks, "a"), await isValid(keeper, "a")], [false, true]);
+		for (let count = 1; count <= 3; count++) {
+			await locks.using("a", ({ value, setValue }) => setValue(String(Number(value) + 1)));
+			assert.deepEqual(
+				[await isValid(locks, "a"), String(await locks.readValue("a"))],
+				[true, `${count}`],
+			);
+		}
+		await write(locks, "a", "");
+		assert.equal(await isValid(locks, "a"), false);
+	},
+);
+
+both("an error after a new key's first value marks it", async ({ locks }) => {
+	await assert.rejects(
+		locks.using("a", ({ setValue }) => setValue("half").then(fail)),
+		URIError,
+	);
+	assert.deepEqual(
+		[await isValid(locks, "a"), String(await locks.readValue("a"))],
+		[false, "half"],
+	);
+});
+
+both("a normal end, a reader's error and an opt-out mark nothing", async ({ keeper }) => {
+	await assert.rejects(keeper.using("a", { invalidateOnError: false }, fail), URIError);
+	await assert.rejects(keeper.using("a", { shared: true }, fail), URIError);
+	await keeper.using("b", () =>
+		assert.rejects(keeper.acquireAll(["a", "b"], { timeout: 0 }), BusyError),
+	);
+	await (await keeper.acquire("a"))[dispose]();
+	await (await keeper.acquireAll(["a", "b"]))[dispose]();
+	await keeper.lead("a", () => {});
+	assert.equal(await isValid(keeper, "a"), true);
+});
+
+both("an error marks the value", async ({ locks, keeper }) => {
+	const strict = { invalidateOnError: true };
+	for (const each of [locks, keeper]) {
+		for (const failing of [
+			() => each.using("a", fail),
+			() => each.using("a", ({ setValue }) => setValue("half").then(fail)),
+			() => each.using("a", { mode: "pr" }, ({ convert }) => convert("ex").then(fail)),
+			() => each.usingAll(["a", "b"], fail),
+			() => each.lead("a", fail),
+			async () => (await each.acquire("a", strict))[dispose]().then(fail),
+			async () => (await each.acquireAll(["a"], strict))[dispose]().then(fail),
+		]) {
+			await write(each, "a", "repaired");
+			assert.equal(await isValid(each, "a"), true);
+			await assert.rejects(failing(), URIError);
+			assert.equal(await isValid(each, "a"), false, String(failing));
+		}
 	}
+});
+
+both("an error marks a directory, but a slot only on request", async ({ locks, slots }) => {
+	await assert.rejects(locks.usingDirectory(fail), URIError);
+	assert.equal(await locks.usingDirectory(({ valid }) => valid), false);
+
+	const other = await slots.acquire();
+	for (const invalidateOnError of [undefined, true]) {
+		await assert.rejects(slots.using({ invalidateOnError }, fail), URIError);
+		assert.equal(await slots.using(({ valid }) => valid), !invalidateOnError);
+	}
+	await other.release();
+});
+
+both("a leader's value ends with its term, unless values are kept", async ({ locks, keeper }) => {
+	for (const [each, expected] of [
+		[locks, ["", false]],
+		[keeper, ["address", true]],
+	]) {
+		let successor;
+		await each.lead("a", async ({ setValue, wanted }) => {
+			await setValue("address");
+			successor = each.lead("a", ({ value, valid }) => [String(value), valid]);
+			await aborted(wanted);
+		});
+		assert.deepEqual(await successor, expected);
+
+		await each.lead("a", async (lock) => {
+			await lock.setValue("address");
+			await lock.convert("pr");
+			assert.deepEqual([String(lock.value), lock.valid], expected);
+		});
+	}
+	await write(locks, "a", "not the leader's");
+	await locks.lead("a", () => {});
+	assert.equal(String(await locks.readValue("a")), "not the leader's");
 });
 
 both("a canceled request marks nothing", async ({ keeper }) => {
 	for (let turns = 0; turns < 40; turns++) {
 		const stop = new AbortController();
 		const ended = keeper
-			.using("a", { invalidateOnError: true, signal: stop.signal }, () => {})
+			.using("a", { signal: stop.signal }, () => {})
 			.catch(({ name }) => assert.equal(name, "AbortError"));
 		for (let turn = 0; turn < turns * 3; turn++) await new Promise(setImmediate);
 		stop.abort();
@@ -557,20 +656,37 @@ mounted("watch follows the name, whatever becomes of its file", async ({ keeper,
 	await values.return();
 });
 
-mounted("a question creates the directory", async ({ top }) => {
-	const locks = new Locks(`${top}/acme`, { lazy: true });
-	for (const ask of [locks.status, locks.locked, locks.readValue]) {
-		await ask.call(locks, "a");
-		assert.ok(fs.existsSync(`${top}/acme`));
-		fs.rmdirSync(`${top}/acme`);
+mounted("calls that only look create nothing", async ({ top }) => {
+	const locks = new Locks(`${top}/acme/orders`, { lazy: true });
+	assert.deepEqual(await locks.status("a"), { holders: [], waiters: 0 });
+	assert.equal(await locks.locked("a"), false);
+	assert.equal(String(await locks.readValue("a")), "");
+	for (const [states, expected] of [
+		[locks.watch("a"), Buffer.alloc(0)],
+		[locks.observe("a"), null],
+		[locks.watchAll(), new Map()],
+		[locks.observeAll(), new Map()],
+	]) {
+		assert.deepEqual(await next(states), expected);
+		await states.return();
 	}
+	const slots = new Slots(`${top}/acme/slots`, 2, { lazy: true });
+	assert.deepEqual(await slots.status(), { holders: [], waiters: 0 });
+	assert.equal(fs.existsSync(`${top}/acme`), false);
 });
 
-mounted("a watch creates its directory only once", async ({ top }) => {
-	const locks = new Locks(`${top}/acme/settings`, { keepValues: true, lazy: true });
+mounted("keys leave no files, and those of others stay", async ({ top }) => {
+	await run("sh", ["-c", "mkdir orders && : >orders/1 && echo 5 >orders/2"], { cwd: top });
+	const orders = new Locks(`${top}/orders`);
+	for (const key of [1, 2, 3, 4]) await orders.using(key, () => {});
+	await eventually(() => fs.readdirSync(`${top}/orders`).sort().join() === "1,2");
+});
+
+mounted("a watch follows a directory that comes and goes", async ({ top }) => {
+	const locks = new Locks(`${top}/acme/settings`, { lazy: true });
 	const values = locks.watch("a");
 	assert.equal(String(await next(values)), "");
-	await run("sh", ["-c", "printf 1 >acme/settings/a"], { cwd: top });
+	await run("sh", ["-c", "mkdir -p acme/settings && printf 1 >acme/settings/a"], { cwd: top });
 	assert.equal(String(await next(values)), "1");
 
 	const create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme";

@@ -27,5 +27,5 @@ await Promise.all(Array.from({ length: 100 }, write));
 // An idle feed starts to close after a second, and the next one must wait for its thread.
 for (const pause of hasThreads ? [1010, 1060, 1110] : []) {
 	await sleep(pause);
-	assert.equal(await locks.using("b", ({ valid }) => valid), true);
+	assert.equal(await locks.using(0, ({ valid }) => valid), true);
 }

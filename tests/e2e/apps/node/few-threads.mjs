@@ -7,10 +7,11 @@ let threadCount = 0;
 process.on("worker", () => threadCount++);
 
 const locks = new Locks(`${process.env.M}/orders`);
-// The first lock keeps the feed open. Each wave fits into one batch, so none can meet a stalled thread.
+const write = (lock) => lock.setValue("x");
+// The first lock keeps the feed open.
 await locks.using("first", async () => {
 	for (let wave = 0; wave < 20; wave++) {
-		await Promise.all(Array.from({ length: 30 }, (_, key) => locks.using(key, () => {})));
+		await Promise.all(Array.from({ length: 30 }, (_, key) => locks.using(key, write)));
 	}
 });
 assert.equal(threadCount, 3);

@@ -14,7 +14,7 @@ const tryOrder = (locks) =>
 	queue.add(() => locks.using("7", { timeout: 0 }, () => "granted").catch((error) => error.name));
 
 const stranger = once(progress, "begun").then(() => tryOrder(orders));
-await orders.usingDirectory({ inherit: false }, async (tenant) => {
+await orders.usingDirectory(async (tenant) => {
 	const firstStep = tryOrder(tenant);
 	progress.emit("begun");
 	assert.equal(await firstStep, "granted");

@@ -58,12 +58,21 @@ both("an error of the cleanup is passed on", async ({ locks }) => {
 	await assert.rejects(leading, URIError);
 });
 
-both("an abort does not keep an ordinary holder from renewing", async ({ locks }) => {
-	const request = new AbortController();
-	await locks.using("a", { ttl, signal: request.signal }, async ({ renew }) => {
-		request.abort();
-		await renew();
-	});
+both("an abort after the grant does not affect an ordinary holder", async ({ locks, slots }) => {
+	for (const hold of [
+		(options, work) => locks.using("a", options, work),
+		(options, work) => locks.usingAll(["a", "b"], options, work),
+		(options, work) => locks.usingDirectory(options, work),
+		(options, work) => slots.using(options, work),
+	]) {
+		const request = new AbortController();
+		await hold({ ttl, signal: request.signal }, async ({ renew, signal, wanted }) => {
+			request.abort();
+			await renew();
+			assert.equal(signal.aborted, false);
+			assert.notEqual(wanted?.aborted, true);
+		});
+	}
 });
 
 both("only on a mount does a revoked leader exclude others", async ({ locks, revoke }) => {

@@ -7,8 +7,6 @@ import { once } from "node:events";
 import fs from "node:fs";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
-import { Worker } from "node:worker_threads";
 
 import {
 	BusyError,
@@ -23,11 +21,8 @@ import {
 
 process.on("warning", (warning) => assert.fail(warning)); // leaked listeners and descriptors
 
-const packagePath = fileURLToPath(new URL("../../../../fs/node", import.meta.url));
-const isOldDaemon = process.argv.includes("--old-daemon");
-
 async function eventually(condition) {
-	while (!condition()) await sleep(5); // The Go test has the time limit.
+	while (!(await condition())) await sleep(5); // The Go test has the time limit.
 }
 
 const aborted = (signal) => signal.aborted || once(signal, "abort");
@@ -117,7 +112,7 @@ function contract(it) {
 		assert.ok(await isFree(locks, "a"));
 	});
 
-	it("a value is kept only on request", async ({ locks, keeper }) => {
+	it("a value outlasts its lock", async ({ locks, keeper }) => {
 		for (const value of [Buffer.alloc(256000, "0123456"), Buffer.from("short"), Buffer.alloc(0)]) {
 			for (const each of [locks, keeper]) {
 				const lock = await each.acquire("a");
@@ -126,7 +121,7 @@ function contract(it) {
 				await lock.release();
 				await assert.rejects(lock.setValue("after the release"), LockError);
 				const next = await each.using("a", { shared: true }, (lock) => lock.value);
-				assert.ok(next.equals(each === keeper ? value : Buffer.alloc(0)));
+				assert.ok(next.equals(value));
 			}
 		}
 	});
@@ -140,27 +135,33 @@ function contract(it) {
 				assert.deepEqual(await inspect(), [true, "me"]);
 			});
 			assert.ok(await each.using("a:1", { shared: true }, () => each.locked("a:1")));
-			assert.deepEqual(await inspect(), [false, each === keeper ? "me" : ""]);
+			assert.deepEqual(await inspect(), [false, "me"]);
+			await each.using("a:1", ({ setValue }) => setValue(""));
 		}
 	});
 
-	it("a value is invalid from a loss until it is set", async ({ keeper, revokeKept, dir }) => {
+	it("a value is invalid from a loss until it is set", async ({ keeper, revokeKept }) => {
 		const first = await keeper.acquire("a");
 		revokeKept("a");
 		await assert.rejects(first.release(), LostError);
 		await keeper.using("a", async (lock) => {
-			const expected = dir && isOldDaemon ? [undefined, undefined] : [true, false];
-			assert.deepEqual([first.valid, lock.valid], expected);
+			assert.deepEqual([first.valid, lock.valid], [true, false]);
 			await lock.setValue("");
 			assert.equal(lock.valid, true);
 		});
-		assert.notEqual(await keeper.using("a", ({ valid }) => valid), false);
+		assert.equal(await keeper.using("a", ({ valid }) => valid), true);
 	});
 
-	it("an expired TTL leaves the value valid", async ({ keeper, dir }) => {
-		const expiring = keeper.using("a", { ttl: dir ? 2000 : 50 }, ({ signal }) => aborted(signal));
-		await assert.rejects(expiring, LostError);
-		assert.notEqual(await keeper.using("a", ({ valid }) => valid), false); // 0.7 cannot tell
+	it("an expired TTL marks the value, unless its holder has opted out", async ({ keeper, dir }) => {
+		for (const invalidateOnError of [false, undefined]) {
+			const options = { ttl: dir ? 2000 : 50, invalidateOnError };
+			await assert.rejects(
+				keeper.using("a", options, ({ signal }) => aborted(signal)),
+				LostError,
+			);
+			const expected = invalidateOnError === false;
+			assert.equal(await keeper.using("a", { shared: true }, ({ valid }) => valid), expected);
+		}
 	});
 
 	it("a TTL loses the lock", async ({ locks, dir }) => {
@@ -194,7 +195,7 @@ function contract(it) {
 				tokens[seen] = token;
 			}),
 		);
-		await locks.using("b", (lock) => lock.setValue("x"));
+		await locks.using("b", (lock) => lock.setValue("x").then(() => lock.setValue("")));
 		assert.equal(tokens.length, 0);
 		await first.release();
 		await Promise.all(all);
@@ -216,9 +217,9 @@ function contract(it) {
 		});
 		for (let i = 0; i < 100; i++) {
 			const stop = new AbortController();
-			const work = locks.using("a", { signal: stop.signal }, async ({ signal }) => {
-				await aborted(signal);
-				throw signal.reason;
+			const work = locks.using("a", { signal: stop.signal }, async () => {
+				await aborted(stop.signal);
+				throw stop.signal.reason;
 			});
 			const rejected = assert.rejects(work, { name: "AbortError" });
 			for (let turn = 0; turn < i; turn++) await new Promise(setImmediate);
@@ -344,46 +345,40 @@ const mounted = (name, body) =>
 
 contract(mounted);
 
-mounted("cancellation withdraws the request", ({ locks, dir }) =>
+mounted("cancellation withdraws the request", ({ locks }) =>
 	locks.using("a", async () => {
 		const stop = new AbortController();
 		const rejected = assert.rejects(locks.acquire("a", { signal: stop.signal }), {
 			name: "AbortError",
 		});
-		await eventually(() => descriptorsOf(`${dir}/a@`).length === 2);
+		await eventually(async () => (await locks.status("a")).waiters === 1);
 		stop.abort();
 		await rejected;
-		await eventually(() => descriptorsOf(`${dir}/a@`).length === 1);
+		await eventually(async () => (await locks.status("a")).waiters === 0);
 	}),
 );
 
-mounted("a directory admits only the keys of its task", async ({ dir, keeper }) => {
+mounted("a directory that is locked as a key admits nobody", async ({ dir, locks, keeper }) => {
 	const orders = new Locks(`${dir}/../../kept/acme`);
 	const getsOrder = () => isFree(orders, "1");
-	const released = await keeper.using("acme", async (lock) => {
-		await sleep(1);
-		assert.ok(await getsOrder());
-		return lock;
+	assert.equal(await keeper.using("acme", getsOrder), false);
+	assert.equal(await keeper.usingAll(["acme", "other"], getsOrder), false);
+	assert.equal(await orders.using("1", () => isFree(keeper, "acme")), false);
+
+	await locks.lead("leader", async () => {
+		const tenant = await keeper.acquire("acme");
+		assert.equal(await getsOrder(), false);
+		await tenant.release();
+		const order = await orders.acquire("1");
+		assert.equal(await isFree(keeper, "acme"), false);
+		await order.release();
 	});
-	assert.ok(await keeper.usingAll(["acme", "other"], getsOrder));
-
-	const tenant = await keeper.acquire("acme");
-	assert.ok(await tenant.run(getsOrder));
-	assert.equal(await getsOrder(), isOldDaemon);
-	assert.equal(await released.run(getsOrder), isOldDaemon);
-	await tenant.release();
-
-	const order = await orders.acquire("1");
-	assert.equal(await isFree(keeper, "acme"), isOldDaemon);
-	assert.ok(await order.run(() => isFree(keeper, "acme")));
-	await order.release();
 });
 
-mounted("a directory's holder passes a crowd that waits for its key", async ({ dir, keeper }) => {
-	const orders = new Locks(`${dir}/../../kept/acme`);
-	const tenant = await keeper.acquire("acme");
-	const crowd = Array.from({ length: 300 }, () => orders.using("1", () => {}));
-	await tenant.run(() => orders.using("1", () => {}));
+mounted("a sublock passes a crowd that waits for its key", async ({ locks }) => {
+	const tenant = await locks.acquireDirectory();
+	const crowd = Array.from({ length: 300 }, () => locks.using("1", () => {}));
+	await tenant.using("1", () => {});
 	await tenant.release();
 	await Promise.all(crowd);
 });
@@ -409,7 +404,7 @@ mounted("a lazy directory is prepared by its first lock", async ({ dir }) => {
 	const existing = `${dir}-existing`;
 	fs.mkdirSync(existing);
 	await new Locks(existing, { lazy: true }).using("a", () => {});
-	assert.throws(() => new Locks(existing, { keepValues: true }), /it is ephemeral/);
+	assert.throws(() => fs.writeFileSync(`${existing}/order:7`, ""), { code: "EINVAL" });
 });
 
 mounted("locks make no asynchronous file calls", async ({ keeper }) => {
@@ -435,31 +430,19 @@ mounted("requests proceed while the event loop is blocked", async ({ locks, dir 
 	});
 });
 
-// Bun crashes when it terminates a Worker, and Deno hides a thread's descriptors from the test.
-const isNode = !process.versions.bun && !process.versions.deno;
-const inNode = isNode ? mounted : test.skip;
-
-inNode("terminating a Worker releases its locks", async ({ locks, dir }) => {
-	const source = `
-		const { parentPort, workerData } = require("node:worker_threads");
-		const locks = new (require(workerData.packagePath).Locks)(workerData.dir);
-		locks.using("a", () => {})
-			.then(() => locks.acquire("a"))
-			.then(() => parentPort.postMessage("held"));`;
-	const worker = new Worker(source, { eval: true, workerData: { packagePath, dir } });
-	await once(worker, "message");
-	assert.equal(await isFree(locks, "a"), false);
-	await worker.terminate();
-	await locks.using("a", () => {});
+mounted("large values of many keys arrive whole", async ({ keeper }) => {
+	// Together, they exceed both the writer's ring and the daemon's limit for unread answers.
+	const everyByte = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
+	const values = Array.from({ length: 12 }, (_, key) => Buffer.alloc(200_000 + key, everyByte));
+	await Promise.all(values.map((value, key) => keeper.using(key, (lock) => lock.setValue(value))));
+	const isStored = (value, key) => keeper.using(key, (lock) => lock.value.equals(value));
+	assert.ok((await Promise.all(values.map(isStored))).every(Boolean));
 });
 
-inNode("a value's first write replaces it, as a terminated Worker needs", ({ locks, dir }) =>
-	locks.using("a", async ({ setValue }) => {
-		await setValue("1000000");
-		const fd = Number(descriptorsOf(`${dir}/a@`)[0]);
-		fs.writeSync(fd, "25", 0);
-		fs.fsyncSync(fd);
-		assert.equal(String(await locks.readValue("a")), isOldDaemon ? "2500000" : "25");
+mounted("a directory can change its mode while it has locks", ({ locks, dir }) =>
+	locks.using("a", async () => {
+		fs.chmodSync(dir, 0o700);
+		assert.deepEqual([await isFree(locks, "a"), await isFree(locks, "b")], [false, true]);
 	}),
 );
 

@@ -17,7 +17,8 @@ const descriptors = [];
 assert.throws(() => {
 	for (;;) descriptors.push(fs.openSync(`${directory}/.lock`, "r"));
 }, /ENOMEM/);
-for (const fd of descriptors.splice(0, 20)) fs.closeSync(fd);
+// This is enough for a channel, but not for a waiting read.
+for (const fd of descriptors.splice(0, 80)) fs.closeSync(fd);
 
 await locks.using("a", async () => {
 	const startedAt = performance.now();

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Locks, Slots } from "../../../../fs/node/lockfs.js";
+import { Locks } from "../../../../fs/node/lockfs.js";
 
 const [command, directory] = process.argv.slice(2);
 const locks = new Locks(directory, { keepValues: directory.endsWith("/kept") });
@@ -14,10 +14,10 @@ const commands = {
 		console.log(await locks.using("b", nested).catch(({ name }) => name));
 	},
 
-	exit: () => locks.using("exit", { invalidateOnError: true }, () => process.exit(0)),
+	exit: () => locks.using("exit", () => process.exit(0)),
 
 	async throw() {
-		await locks.acquire("throw", { invalidateOnError: true });
+		await locks.acquire("throw");
 		throw new Error("uncaught");
 	},
 
@@ -58,23 +58,6 @@ const commands = {
 		while ((await locks.status("other")).waiters < 3) await sleep(10);
 		await held.release();
 		await Promise.all(crowd);
-	},
-
-	async "old-daemon"() {
-		for (const [name, call] of Object.entries({
-			usingDirectory: () => locks.usingDirectory(() => {}),
-			wanted: () => locks.using("a", ({ wanted }) => wanted),
-			convert: () => locks.using("a", ({ convert }) => convert("pr")),
-			detectDeadlocks: () => locks.acquire("a", { detectDeadlocks: true }),
-			invalidateOnError: () => locks.lead("a", { invalidateOnError: true }, () => {}),
-			Slots: async () => new Slots(`${directory}-slots`, 2),
-			status: () => locks.status("a"),
-			watch: () => locks.watch("a").next(),
-			observe: () => locks.observe("a").next(),
-		})) {
-			await assert.rejects(call, RegExp(`^UnsupportedError: .*${name}.* lockfs 0.10 .*upgrade`));
-		}
-		assert.equal(await locks.using("a", { mode: "cw" }, ({ ...copy }) => copy.mode), "cw");
 	},
 };
 

@@ -10,8 +10,8 @@ import { Locks } from "../../../../fs/node/lockfs.js";
 
 const failure = /a thread of lockfs has failed/;
 
-/** The threads that have been asked to open a lock, and to read a feed. */
-const workersByCall = { open: new Set(), readFeed: new Set() };
+/** The threads that have been asked to write requests, and to read a feed. */
+const workersByCall = { writeRequests: new Set(), readFeed: new Set() };
 
 function recordWorkers() {
 	const { postMessage } = Worker.prototype;
@@ -35,13 +35,12 @@ async function expectFailureAfterTheEndOf(call) {
 	assert.match(lock.signal.reason.message, failure);
 	await waiterFailed;
 	await assert.rejects(lock.release(), { name: "LostError", message: failure });
-	await locks.using("b", ({ setValue }) => setValue("later requests get new threads"));
+	await locks.using("a", ({ setValue }) => setValue("later requests get new threads"));
 }
 
 if (isMainThread && process.argv[2] === "worker") {
 	await once(new Worker(new URL(import.meta.url)), "exit");
 } else {
 	recordWorkers();
-	// Only in a Worker does the end of a thread close the descriptors that it has opened.
-	await expectFailureAfterTheEndOf(isMainThread ? "readFeed" : "open");
+	for (const call of Object.keys(workersByCall)) await expectFailureAfterTheEndOf(call);
 }

@@ -30,41 +30,31 @@ const partner: declared.Slots = new declared.FakeSlots(2);
 // @ts-expect-error: a slot is always exclusive
 await partner.acquire({ shared: true });
 
-(await orders.usingDirectory({ inherit: false }, (directory) =>
+(await orders.usingDirectory((directory) =>
 	directory.within(orders).using(7, ({ token }) => token),
 )) satisfies bigint;
 
-// Mocks that were written for version 0.10 must keep compiling.
-const mockSignal = new AbortController().signal;
-const mockBase = {
-	signal: mockSignal,
-	run: <T,>(work: () => T) => work(),
-	release: async () => {},
-	[Symbol.asyncDispose]: async () => {},
-};
-const mockLock: declared.Lock = {
-	...mockBase,
-	token: 1n,
-	mode: "ex",
-	value: Buffer.alloc(0),
-	valid: true,
-	wanted: mockSignal,
-	setValue: async () => {},
-	convert: async () => {},
-};
-({ ...mockBase, get: () => mockLock }) satisfies declared.LockSet;
-({
-	using: partner.using,
-	acquire: async () => ({ ...mockLock, slot: 1 }),
-}) satisfies declared.Slots;
-(async () => mockLock) satisfies declared.Locks["acquireDirectory"];
+// @ts-expect-error: only sublocks pass a directory's lock
+await orders.acquireDirectory({ inherit: true });
+// @ts-expect-error: the same
+lock.run(() => {});
+
+(await lock.renew(5000)) satisfies void;
+// @ts-expect-error: a TTL is a number of milliseconds
+await accounts.renew("5s");
 (await partner.status()) satisfies declared.Status;
+(await orders.acquireDirectory({ inherit: false })) satisfies declared.DirectoryLock;
+for await (const values of orders.watchAll()) values?.get("a") satisfies Buffer | undefined;
+for await (const members of orders.observeAll()) {
+	members?.get("a")?.token satisfies bigint | undefined;
+	// @ts-expect-error: it is null in an outage
+	members.get("a");
+}
 
-// So must a mock of Locks from version 0.11.
-declare const olderLocks: Omit<declared.Locks, "watchAll" | "observeAll">;
-export const mockLocks = (): declared.Locks => olderLocks;
-for await (const members of mockLocks().observeAll()) members satisfies unknown;
-
-// The README shows how to get types all the same.
-const lists: AsyncIterable<Map<string, declared.Leader> | null> = mockLocks().observeAll();
-for await (const members of lists) members?.get("a")?.token satisfies bigint | undefined;
+await using registration = orders.register("web1", "10.0.0.1:80", {
+	check: async ({ signal }) => !signal.aborted,
+});
+registration.error satisfies Error | null;
+(await registration.close()) satisfies void;
+// @ts-expect-error: a member needs a value
+orders.register("web1");

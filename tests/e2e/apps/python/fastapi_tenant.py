@@ -19,8 +19,8 @@ has_begun = threading.Event()
 may_finish = lockfs.Event()
 
 
-def whole_tenant(inherit: bool):
-    with orders.lock_directory(inherit=inherit) as tenant:
+def whole_tenant():
+    with orders.lock_directory() as tenant:
         yield tenant
 
 
@@ -49,17 +49,14 @@ listener = socket.create_server(("127.0.0.1", 0))
 server = uvicorn.Server(uvicorn.Config(app, log_level="warning"))
 threading.Thread(target=server.run, args=([listener],), daemon=True).start()
 
-for inherit in ("false", "true"):
-    has_begun.clear()
-    may_finish.clear()
-    with ThreadPoolExecutor() as clients:
-        migration = clients.submit(get, f"/migrate?inherit={inherit}")
-        has_begun.wait()
-        shipped = [get("/ship") for _ in range(3)]
-        may_finish.set()
-    assert shipped == [False] * 3, (inherit, shipped)
-    assert migration.result() == [True] * 3, (inherit, migration.result())
+with ThreadPoolExecutor() as clients:
+    migration = clients.submit(get, "/migrate")
+    has_begun.wait()
+    shipped = [get("/ship") for _ in range(3)]
+    may_finish.set()
+assert shipped == [False] * 3, shipped
+assert migration.result() == [True] * 3, migration.result()
 
-    with orders.lock("1"):  # The dependency ends after the response.
-        pass
-    assert get("/ship")
+with orders.lock("1"):  # The dependency ends after the response.
+    pass
+assert get("/ship")

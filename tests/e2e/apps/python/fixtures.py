@@ -1,4 +1,7 @@
-"""Mixins that give a test case `locks`, `slots` and `revoke`, on the stand-ins or on $M."""
+"""Mixins that give a test case `locks`, `slots` and `revoke`, on the stand-ins or on $M.
+
+`leaders` is like `locks`, without keep_values.
+"""
 
 import os
 import subprocess
@@ -12,6 +15,7 @@ class OnFakes:
 
     def setUp(self) -> None:
         self.locks = lockfs.FakeLocks(keep_values=True)
+        self.leaders = lockfs.FakeLocks()
         self.slots = lockfs.FakeSlots(1)
 
     def revoke(self, key: str) -> None:
@@ -24,6 +28,7 @@ class OnMount:
     def setUp(self) -> None:
         self.top = tempfile.mkdtemp(dir=os.environ["M"])
         self.locks = lockfs.Locks(f"{self.top}/keys", keep_values=True)
+        self.leaders = lockfs.Locks(f"{self.top}/leaders")
         self.slots = lockfs.Slots(f"{self.top}/slots", 1)
 
     def revoke(self, key: str) -> None:

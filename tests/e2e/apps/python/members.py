@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 from collections.abc import Mapping
 
 import lockfs
@@ -31,22 +32,16 @@ async def afollow_all(locks: lockfs.Locks, subject: str) -> None:
 
 
 def register(locks: lockfs.Locks, key: str) -> None:
-    def serve(lock: lockfs.Lock) -> None:
-        lock.set_value(b"up")
-        while not lock.lost.wait(1):
-            lock.renew()
-
-    locks.lead(key, serve, ttl=60)
+    with locks.register(key, b"up", ttl=60):
+        threading.Event().wait()
 
 
 async def aregister(locks: lockfs.Locks, key: str) -> None:
-    async def serve(lock: lockfs.Lock) -> None:
-        await lock.aset_value(b"up")
-        while True:
-            await asyncio.sleep(1)
-            await lock.arenew()
+    async def is_healthy() -> bool:
+        return True
 
-    await locks.alead(key, serve, ttl=60)
+    async with locks.aregister(key, b"up", ttl=60, check=is_healthy):
+        await asyncio.Event().wait()
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ import asyncio
 import ctypes
 import importlib
 import os
+import resource
 import signal
 import sys
 import threading
@@ -58,6 +59,8 @@ def greenlets(directory: str, library: str, order: str) -> None:
     with check.assertRaises(lockfs.LostError), locks.lock("b", ttl=0.2) as lock:
         lock.lost.wait()
     coordinate_greenlets(directory, green.spawn)
+    if library == "gevent":
+        wait_without_descriptors(directory, green)
     print("ok")
 
 
@@ -103,6 +106,29 @@ def coordinate_greenlets(directory: str, spawn: Callable[..., object]) -> None:
     with locks.lock("d"):
         pass
 
+    is_healthy = threading.Event()
+    with locks.register("m", b"up", check=is_healthy.wait):
+        spawn(is_healthy.set)
+        check.assertTrue(any("m" in members for members in locks.observe_all()))
+    with locks.lock("m"):
+        pass
+
+
+def wait_without_descriptors(directory: str, gevent: Any) -> None:
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+
+    def read() -> None:
+        with locks.lock("e", shared=True):
+            pass
+
+    with locks.lock("e"):
+        readers = [gevent.spawn(read) for _ in range(100)]
+        await_waiters(f"{directory}/e", len(readers))
+    gevent.joinall(readers, raise_error=True)
+
 
 def await_sleeping_threads() -> None:
     """Wait until no other thread wants the GIL, which a fork without hooks does not reset."""
@@ -137,6 +163,75 @@ def fork_without_hooks(directory: str) -> None:
     await_waiters(f"{directory}/a", 1)
     os.close(holder)
     os.wait()
+
+
+def detach(directory: str) -> None:
+    """A child keeps its own locks when its parent exits, and with it the parent's channel."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    locks.lock("parent").acquire()
+    reader, writer = os.pipe()
+    if os.fork():
+        os.read(reader, 1)
+        os._exit(0)
+    os.setsid()
+    with locks.lock("child") as lock:
+        os.write(writer, b"!")
+        with locks.lock("parent"):
+            lock.set_value(b"still held")
+    print("ok")
+
+
+def change_user(directory: str) -> None:
+    """A server that drops its privileges keeps its locks, and takes new ones as the new user."""
+    import lockfs
+
+    locks = lockfs.Locks(directory, keep_values=True)
+    os.chmod(directory, 0o777)
+    with locks.lock("root"):
+        os.setuid(65534)
+        with locks.lock("nobody") as lock:
+            lock.set_value(b"x")
+        check.assertRaises(lockfs.BusyError, locks.lock("root", timeout=0).acquire)
+    check.assertEqual(os.stat(f"{directory}/nobody").st_uid, 65534)
+    print("ok")
+
+
+def many_keys(directory: str, count: str, descriptor_limit: str) -> None:
+    """A lock needs no descriptor."""
+    import lockfs
+
+    resource.setrlimit(resource.RLIMIT_NOFILE, (int(descriptor_limit), int(descriptor_limit)))
+    locks = lockfs.Locks(directory)
+    requests = [locks.lock(key) for key in range(int(count))]
+    batches = [requests[start : start + 1000] for start in range(0, len(requests), 1000)]
+
+    async def hold_all() -> None:
+        for batch in batches:
+            await asyncio.gather(*(request.aacquire() for request in batch))
+        for key in (0, len(requests) - 1):
+            with check.assertRaises(lockfs.BusyError):
+                await locks.lock(key, timeout=0).aacquire()
+        for batch in batches:
+            await asyncio.gather(*(request.arelease() for request in batch))
+
+    asyncio.run(hold_all())
+    print("ok")
+
+
+def read_only_mount(directory: str, read_only: str) -> None:
+    """Requests work through a read-only bind mount, which has the value b"1" for the key "a"."""
+    import lockfs
+
+    with lockfs.Locks(read_only).lock("a", shared=True) as lock:
+        check.assertEqual(lock.value, b"1")
+        check.assertEqual(len(lockfs.Locks(read_only).status("a").holders), 1)
+        with lockfs.Locks(directory).lock("b") as other:  # It shares the channel.
+            other.set_value(b"2")
+    with lockfs.Locks(read_only).lock("a") as lock:
+        check.assertRaisesRegex(OSError, "Read-only", lock.set_value, b"2")
+    print("ok")
 
 
 def after_main_thread(directory: str) -> None:
@@ -239,51 +334,29 @@ def abandoned_conversion(directory: str, pid: str) -> None:
     print("ok")
 
 
-def older_daemon(directory: str) -> None:
-    """With lockfs 0.9, each call either works or names the version that it needs."""
-    import lockfs
-
-    locks = lockfs.Locks(directory)
-    with locks.lock("a", mode="cw") as lock:
-        for name, call in (
-            ("lock_directory", locks.lock_directory().acquire),
-            ("invalidate_on_error", locks.lock("b", invalidate_on_error=True).acquire),
-            ("Slots", lambda: lockfs.Slots(f"{directory}-slots", 1)),
-            ("status", lambda: locks.status("a")),
-            ("observe", lambda: next(locks.observe("missing"))),
-        ):
-            check.assertRaisesRegex(lockfs.UnsupportedError, f"{name}.* needs lockfs 0.10", call)
-        lock.convert("ex")
-        lock.set_value(b"new")
-        check.assertIn(b"new", locks.watch("a"))
-        while not lock.wanted.is_set():
-            check.assertRaises(lockfs.LockTimeoutError, locks.lock("a", timeout=0.1).acquire)
-    print("ok")
-
-
 def survived_outage(directory: str, voter_pid: str) -> None:
     """A holder that last read its lease late in an outage, and then did not run, keeps its lock."""
     import lockfs
-    from lockfs import _ioctl
+    from lockfs._threads import now
 
     locks = lockfs.Locks(directory)
     with locks.lock("a") as lock:
-        file = lock._claim._files[f"{directory}/a"]
+        channel = lock._claim._files[f"{directory}/a"]._channel
+        mutex = lock._claim._scheduler._mutex
         os.kill(int(voter_pid), signal.SIGSTOP)
         try:
-            while not file._directory.lease.is_ending:
+            while channel.lease._deadline - now() > 6:
                 time.sleep(0.01)
-            file._mutex.acquire()  # This holds up the thread that reads the lease.
+            mutex.acquire()  # This holds up all of the package's threads.
         finally:
             os.kill(int(voter_pid), signal.SIGCONT)
 
         # After a pause, the deadline can be checked before the lease has been read again.
-        lease = file._directory.lease
-        while _ioctl.now() <= lease.asked_at + lease.left:
-            file._watcher._progress += 1  # A pause does not count as the daemon's silence.
+        while channel.lease.is_valid():
             time.sleep(0.01)
-        file.check_deadline(silence=0)
-        file._mutex.release()
+        channel.lease.tick()
+        channel._check_lease()
+        mutex.release()
     print("ok")
 
 

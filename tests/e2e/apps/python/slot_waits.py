@@ -26,10 +26,10 @@ class ThreadErrors(unittest.TestCase):
         with slots.lock(timeout=PATIENCE):  # A new lookout passes the head.
             pass
 
-    def test_error_of_the_ticker_reaches_the_waiter(self) -> None:
+    def test_error_of_the_timer_reaches_the_waiter(self) -> None:
         slots = lockfs.Slots(f"{MOUNT}/busy", 1)
-        with slots.lock(), mock.patch.object(_semaphore, "Doorbell") as doorbell:
-            doorbell.return_value.wait.side_effect = ZeroDivisionError
+        failing = mock.patch.object(_semaphore._Search, "_set_timer", side_effect=ZeroDivisionError)
+        with slots.lock(), failing:
             with self.assertRaises(ZeroDivisionError):
                 slots.lock(timeout=PATIENCE).acquire()
 

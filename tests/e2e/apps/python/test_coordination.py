@@ -24,7 +24,7 @@ from typing import Any
 from unittest import mock
 
 import lockfs
-from test_locks import eventually, is_free
+from test_locks import await_no_descriptors, eventually, is_free
 
 COMPATIBLE = {
     "nl": "nl cr cw pr pw ex",
@@ -70,28 +70,19 @@ class Directories:
             own = take(self.locks.lock, "a")
         self.assertGreater(waiter.result().token, own.token)
 
-    async def test_explicit_directory_admits_only_its_sublocks(self) -> None:
+    async def test_sublocks_work_from_anywhere_until_the_release(self) -> None:
         async with self.locks.lock_directory(inherit=False) as directory:
-            self.assertFalse(is_free(self.locks, "a"))
             self.assertFalse(await asyncio.to_thread(is_free, self.locks, "a"))
             self.assertTrue(self.elsewhere(is_free, directory, "a"))
             async with directory.lock_all(["a", "b"]):
                 self.assertFalse(is_free(directory, "b"))
-                self.assertFalse(is_free(self.locks, "c"))
+                self.assertFalse(self.elsewhere(is_free, self.locks, "c"))
             late = directory.lock("a")
         self.assertRaisesRegex(lockfs.LockError, "was released", late.acquire)
 
-    def test_explicit_directory_adopts_no_task(self) -> None:
-        with self.locks.lock("a"), self.assertRaises(lockfs.BusyError):
-            take(self.locks.lock_directory, inherit=False, timeout=0)
-
-    def test_inheriting_directory_has_sublocks_too(self) -> None:
-        with self.locks.lock_directory() as directory:
-            self.assertTrue(self.elsewhere(is_free, directory, "a"))
-
     def test_lost_directory_has_no_new_sublocks(self) -> None:
         with suppress(lockfs.LostError):
-            with self.locks.lock_directory(inherit=False, ttl=3) as directory:
+            with self.locks.lock_directory(ttl=3) as directory:
                 directory.lost.wait()
         self.assertRaises(lockfs.LostError, take, directory.lock, "a")
 
@@ -300,7 +291,10 @@ class Deadlocks:
         outcome.result()
 
     def test_deadlock_between_threads(self) -> None:
-        self.expect_deadlock_with(self.pool)
+        with ThreadPoolExecutor(1) as rival:
+            # Without the GIL, a thread that starts inside a block counts as its worker.
+            rival.submit(int).result()
+            self.expect_deadlock_with(rival)
 
     def test_two_readers_upgrade(self) -> None:
         barrier = threading.Barrier(2)
@@ -324,17 +318,17 @@ class Marks:
 
     def test_any_exception_marks_the_value(self) -> None:
         for error in (KeyError(), SystemExit(0)):
-            with suppress(type(error)), self.locks.lock("a", invalidate_on_error=True) as lock:
+            with suppress(type(error)), self.locks.lock("a") as lock:
                 lock.set_value(b"begun")
                 raise error
             self.assertFalse(self.is_valid())
         with suppress(ZeroDivisionError):
-            self.locks.lead("a", lambda _: 1 / 0, invalidate_on_error=True)
+            self.locks.lead("a", lambda _: 1 / 0)
         self.assertFalse(self.is_valid())
 
     async def test_cancellation_marks_the_value(self) -> None:
         async def work() -> None:
-            async with self.locks.lock("a", mode="pr", invalidate_on_error=True) as lock:
+            async with self.locks.lock("a", mode="pr") as lock:
                 await lock.aconvert("pw")
                 asyncio.current_task().cancel()
                 await asyncio.Event().wait()
@@ -344,20 +338,20 @@ class Marks:
 
     def test_expired_ttl_marks_the_value(self) -> None:
         with suppress(lockfs.LostError):
-            with self.locks.lock("a", ttl=2, invalidate_on_error=True) as lock:
+            with self.locks.lock("a", ttl=2) as lock:
                 lock.lost.wait()
         self.assertFalse(self.is_valid())
 
     async def test_finished_work_and_work_that_never_began_mark_nothing(self) -> None:
-        take(self.locks.lock, "a", invalidate_on_error=True)
-        async with self.locks.lock("a", invalidate_on_error=True):
+        take(self.locks.lock, "a")
+        async with self.locks.lock("a"):
             pass
-        request = self.locks.lock("a", invalidate_on_error=True)
+        request = self.locks.lock("a")
         await request.aacquire()
         await request.arelease()
         with self.locks.lock("b"), self.assertRaises(lockfs.BusyError):
-            take(self.locks.lock_all, ["a", "b"], timeout=0, invalidate_on_error=True)
-        with suppress(KeyError), self.locks.lock("a", invalidate_on_error=True) as lock:
+            take(self.locks.lock_all, ["a", "b"], timeout=0)
+        with suppress(KeyError), self.locks.lock("a") as lock:
             lock.convert("pr")
             raise KeyError
         self.assertTrue(self.is_valid())
@@ -430,6 +424,7 @@ class Following:
             async with locks.lock("a") as lock:
                 await lock.aset_value(value)
                 self.assertEqual(await values.get(), value)
+                await lock.aset_value(b"")
         task.cancel()
         await asyncio.wait([task])
 
@@ -480,17 +475,12 @@ class Order:
             await asyncio.gather(*(handle(create_request(), n, served) for n in range(30)))
             self.assertEqual(served, list(range(30)))
 
-    async def test_readers_do_not_wait_for_each_others_opens(self) -> None:
-        meeting = threading.Barrier(3)
-        open_file = self.locks._directory.open
-
-        def open_together(*arguments: Any) -> Any:
-            meeting.wait()
-            return open_file(*arguments)
-
+    async def test_readers_do_not_wait_for_each_others_answers(self) -> None:
         readers = [self.locks.lock("a", shared=True) for _ in range(3)]
-        with mock.patch.object(self.locks._directory, "open", open_together):
-            await asyncio.gather(*(reader.aacquire() for reader in readers))
+        async with self.locks.lock("a"):
+            grants = asyncio.gather(*(reader.aacquire() for reader in readers))
+            await asyncio.to_thread(eventually, lambda: self.locks.status("a").waiters == 3)
+        await grants
         await asyncio.gather(*(reader.arelease() for reader in readers))
 
 
@@ -525,13 +515,6 @@ class Fake(Contract, unittest.IsolatedAsyncioTestCase):
         with self.assertRaises(BrokenPipeError):
             list(self.locks.watch("a", stop=stop))
 
-    def test_token_can_be_mocked(self) -> None:
-        with self.locks.lock("a") as lock:
-            token = lock.token
-            with mock.patch.object(lock, "token", 0):
-                self.assertEqual(lock.token, 0)
-            self.assertEqual(lock.token, token)
-
     def test_directory_and_slot_can_be_revoked(self) -> None:
         with self.assertRaises(lockfs.LostError), self.locks.lock_directory():
             self.locks.revoke_directory()
@@ -546,14 +529,7 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         super().setUp()
 
     def tearDown(self) -> None:
-        def has_no_descriptors() -> bool:
-            for fd in os.listdir("/proc/self/fd"):
-                with suppress(FileNotFoundError):
-                    if os.readlink(f"/proc/self/fd/{fd}").startswith(str(self.top)):
-                        return False
-            return True
-
-        eventually(has_no_descriptors)
+        await_no_descriptors(self.top)
 
     def make_locks(self, keep_values: bool) -> lockfs.Locks:
         return lockfs.Locks(self.top / str(keep_values), keep_values=keep_values)
@@ -572,7 +548,6 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
             with tenant.lock_directory():
                 self.assertTrue(is_free(lockfs.Locks(path), "a"))
                 self.assertFalse(self.elsewhere(is_free, lockfs.Locks(path), "a"))
-                self.assertRaises(lockfs.LockError, lockfs.Locks, path, keep_values=True)
             eventually(lambda: not os.listdir(path))
             path.rmdir()
 
@@ -580,14 +555,14 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         program = """if True:
             import lockfs, os, sys
             locks = lockfs.Locks(sys.argv[1] + "/True", keep_values=True)
-            locks.lock("a", invalidate_on_error=True).acquire()
-            locks.lock("b", mode="pr", invalidate_on_error=True).acquire().convert("ex")
-            locks.lock("c").acquire()
+            locks.lock("a").acquire()
+            locks.lock("b", mode="pr").acquire().convert("ex")
+            locks.lock("c", invalidate_on_error=False).acquire()
             lockfs.Slots(sys.argv[1] + "/slots", 1).lock(invalidate_on_error=True).acquire()
             os._exit(0)
         """
         subprocess.run([sys.executable, "-c", program, self.top], check=True)
-        self.assertEqual([take(self.locks.lock, key).valid for key in "abc"], [False, False, True])
+        self.assertEqual([take(self.locks.lock, key).valid for key in "abc"], [False] * 3)
         self.assertFalse(take(self.make_slots(1).lock).valid)
 
     def test_slots_are_those_of_the_command(self) -> None:
@@ -611,28 +586,35 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         self.assertEqual(take(slots.lock).slot, 1)
 
     def test_daemon_that_exits_right_after_a_release_causes_no_loss(self) -> None:
-        release = lockfs._file.MountedFile.release
+        def read_from_draining_daemon(fd: int, size: int) -> bytes:
+            text = os.read(fd, size).replace(b"draining=0", b"draining=1")
+            return b"" if b"\nreleased " in text else text
 
-        def release_and_see_the_exit(file: Any) -> bool:
-            was_held = release(file)
-            with mock.patch("lockfs._file._has_error", return_value=True):
-                file.check_events()
-            return was_held
-
-        with mock.patch("lockfs._file.MountedFile.release", release_and_see_the_exit):
+        with mock.patch("lockfs._channel.read_descriptor", read_from_draining_daemon):
             self.assertFalse(take(self.locks.lock, "a").lost.is_set())
 
-    def test_question_creates_the_directory(self) -> None:
+    def test_calls_that_only_look_create_nothing(self) -> None:
         locks = lockfs.Locks(self.top / "acme", lazy=True)
-        for ask in (locks.status, locks.locked, locks.read_value):
-            ask("a")
-            self.assertTrue((self.top / "acme").is_dir())
-            (self.top / "acme").rmdir()
 
-    def test_watch_creates_its_directory_only_once(self) -> None:
-        locks = lockfs.Locks(self.top / "acme/settings", keep_values=True, lazy=True)
+        def look() -> None:
+            self.assertEqual(locks.status("a"), lockfs.Status([], 0))
+            self.assertEqual((locks.locked("a"), locks.read_value("a")), (False, b""))
+            self.assertEqual((next(locks.watch("a")), next(locks.observe("a"))), (b"", None))
+            self.assertEqual((next(locks.watch_all()), next(locks.observe_all())), ({}, {}))
+            slots = lockfs.Slots(self.top / "acme", 2, lazy=True)
+            self.assertEqual(slots.status(), lockfs.Status([], 0))
+
+        look()
+        (self.top / "acme").mkdir()
+        attributes = os.listxattr(self.top / "acme")
+        look()
+        self.assertEqual(os.listxattr(self.top / "acme"), attributes)
+
+    def test_watch_follows_the_name_of_its_directory(self) -> None:
+        locks = lockfs.Locks(self.top / "acme/settings", lazy=True)
         values = locks.watch("a")
         self.assertEqual(next(values), b"")
+        (self.top / "acme/settings").mkdir(parents=True)
         (self.top / "acme/settings/a").write_bytes(b"1")
         self.assertEqual(next(values), b"1")
 
@@ -643,22 +625,6 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
                 subprocess.run(script, shell=True, cwd=self.top, check=True)
                 self.assertEqual(change.result(), value)
                 self.assertEqual((self.top / "acme").exists(), script == create)
-
-    async def test_watch_that_joined_another_brings_back_no_directory(self) -> None:
-        (self.top / "acme").mkdir()
-        (self.top / "acme/a").write_bytes(b"1")
-        first = lockfs.Locks(self.top / "acme", keep_values=True, lazy=True).awatch("a")
-        second = lockfs.Locks(self.top / "acme", keep_values=True, lazy=True).awatch("a")
-        self.assertEqual(await first.__anext__(), b"1")
-        change = asyncio.ensure_future(first.__anext__())
-        await asyncio.sleep(0)  # It starts to wait.
-        self.assertEqual(await second.__anext__(), b"1")
-
-        (self.top / "acme/a").unlink()
-        (self.top / "acme").rmdir()
-        self.assertEqual(await change, b"")
-        self.assertEqual(await second.__anext__(), b"")
-        self.assertFalse((self.top / "acme").exists())
 
     async def test_watches_of_one_key_share_a_stream(self) -> None:
         self.write("a", b"1")

@@ -1,4 +1,4 @@
-"""Which exceptions count as a kill, and so mark a value invalid.
+"""Which exceptions count as a kill, and so mark a value even with invalidate_on_error=False.
 
 Signals and event loops are the same with a mount, so these tests use FakeLocks.
 """
@@ -51,9 +51,12 @@ class Kills(unittest.TestCase):
         signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.signal(signal.SIGTERM, exit_with_error)
 
+    def lock(self) -> lockfs.LockRequest:
+        return self.locks.lock("a", invalidate_on_error=False)
+
     @contextlib.contextmanager
     def expect(self, error: type[BaseException], *, valid: bool) -> Iterator[None]:
-        with self.locks.lock("a") as lock:
+        with self.lock() as lock:
             lock.set_value(b"whole")
         with self.assertRaises(error):
             yield
@@ -62,13 +65,13 @@ class Kills(unittest.TestCase):
 
     async def hold_through(self, number: int, work: Callable[[], Awaitable[None]]) -> None:
         """Get a signal while the event loop runs, and this task does not."""
-        async with self.locks.lock("a"):
+        async with self.lock():
             asyncio.get_running_loop().call_soon(signal.raise_signal, number)
             await work()
 
     async def time_out(self) -> None:
         async def hold() -> None:
-            async with self.locks.lock("a"):
+            async with self.lock():
                 is_held.set()
                 await sleep_forever()
 
@@ -79,10 +82,10 @@ class Kills(unittest.TestCase):
 
     def test_exit_code_is_no_kill(self) -> None:
         async def work() -> None:
-            async with self.locks.lock("a"):
+            async with self.lock():
                 sys.exit(1)
 
-        with self.expect(SystemExit, valid=True), self.locks.lock("a"):
+        with self.expect(SystemExit, valid=True), self.lock():
             sys.exit(1)
         with self.expect(SystemExit, valid=True):
             asyncio.run(work())
@@ -95,17 +98,17 @@ class Kills(unittest.TestCase):
             ExitingObject(),
         ):
             signal.signal(signal.SIGTERM, handler)
-            with self.subTest(handler), self.expect(SystemExit, valid=False), self.locks.lock("a"):
+            with self.subTest(handler), self.expect(SystemExit, valid=False), self.lock():
                 signal.raise_signal(signal.SIGTERM)
 
     def test_successful_exit_from_a_signal_handler_is_no_kill(self) -> None:
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-        with self.expect(SystemExit, valid=True), self.locks.lock("a"):
+        with self.expect(SystemExit, valid=True), self.lock():
             signal.raise_signal(signal.SIGTERM)
 
     def test_signal_handler_does_not_kill_its_own_block(self) -> None:
         def save_and_exit(number: int, frame: FrameType | None) -> None:
-            with self.locks.lock("a"):
+            with self.lock():
                 sys.exit(1)
 
         signal.signal(signal.SIGTERM, save_and_exit)
@@ -147,7 +150,7 @@ class Kills(unittest.TestCase):
 
     def test_repeated_cancellation_releases_the_lock(self) -> None:
         async def cancel_until_done() -> None:
-            async with self.locks.lock("a"):
+            async with self.lock():
                 cancel(asyncio.current_task())
                 await sleep_forever()
 

@@ -5,6 +5,7 @@ The tests in Contract run on the mount and on FakeLocks, so that the two cannot 
 
 import asyncio
 import contextlib
+import errno
 import gc
 import itertools
 import json
@@ -20,6 +21,7 @@ import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 import lockfs
 
@@ -37,6 +39,23 @@ def is_free(locks, key, **options):
             return True
     except lockfs.BusyError:
         return False
+
+
+def list_descriptors(directory: object) -> list[str]:
+    """Return the paths below a directory that this process has open."""
+    paths = []
+    for link in Path("/proc/self/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            paths.append(os.readlink(link))
+    return [path for path in paths if path.startswith(str(directory))]
+
+
+def await_no_descriptors(directory: object) -> None:
+    """A channel closes only if it has no lock or request left."""
+    if sys.implementation.name == "pypy":
+        gc.collect()  # Only this closes an abandoned iterator there.
+    with mock.patch("lockfs._channel.MAX_IDLE_TIME", 0):
+        eventually(lambda: not list_descriptors(directory))
 
 
 class TimeLimit(Exception):
@@ -150,7 +169,7 @@ class Contract:
             with self.assertRaises(RuntimeError), request:
                 pass
             gc.collect()
-            lock.set_value(b"still held")
+            lock.set_value(b"")  # It is still held.
         self.assertTrue(is_free(self.locks, "a"))
 
     def test_acquire_holds_until_release(self) -> None:
@@ -173,7 +192,7 @@ class Contract:
             await request.arelease()
 
     async def test_key_can_be_inspected_without_its_lock(self) -> None:
-        for locks, kept in ((self.locks, b""), (self.make_locks(keep_values=True), b"me")):
+        for locks in (self.locks, self.make_locks(keep_values=True)):
             self.assertEqual((locks.locked("a:1"), locks.read_value("a:1")), (False, b""))
             with locks.lock("a:1") as lock:
                 lock.set_value(b"me")
@@ -181,11 +200,14 @@ class Contract:
                 self.assertEqual(await locks.aread_value("a:1"), b"me")
             with locks.lock("a:1", shared=True):
                 self.assertTrue(locks.locked("a:1"))
-            self.assertEqual((locks.locked("a:1"), locks.read_value("a:1")), (False, kept))
+            self.assertEqual((locks.locked("a:1"), locks.read_value("a:1")), (False, b"me"))
+            with locks.lock("a:1") as lock:
+                lock.set_value(b"")
 
     async def test_value_is_invalid_from_a_loss_until_it_is_set(self) -> None:
         successor = self.locks.lock("a")
         with self.assertRaises(lockfs.LostError), self.locks.lock("a") as first:
+            first.set_value(b"")
             granted = asyncio.create_task(successor.aacquire())
             await asyncio.to_thread(eventually, lambda: self.waiters("a") == 1)
             self.revoke("a")
@@ -195,11 +217,11 @@ class Contract:
         self.assertTrue(lock.valid)
         successor.release()
 
-    def test_only_a_fatal_exception_marks_the_value(self) -> None:
+    def test_only_a_fatal_exception_marks_the_value_after_opting_out(self) -> None:
         locks = self.make_locks(keep_values=True)
         validity = []
         for error in (SystemExit(1), KeyboardInterrupt(), SystemExit(0), KeyError()):
-            with self.assertRaises(type(error)), locks.lock("a") as lock:
+            with self.assertRaises(type(error)), locks.lock("a", invalidate_on_error=False) as lock:
                 lock.set_value(b"begun")
                 raise error
             with locks.lock("a") as lock:
@@ -254,6 +276,7 @@ class Contract:
             self.assertFalse(is_free(self.locks, 7))
             locks[7].set_value(b"seven")
             self.assertEqual((locks["7"].value, locks["b:1"].value), (b"seven", b""))
+            locks[7].set_value(b"")
             self.assertGreater(locks["b:1"].token, 0)
             self.assertRaises(KeyError, lambda: locks["c"])
         self.assertTrue(is_free(self.locks, "b:1"))
@@ -293,20 +316,46 @@ class Contract:
                 await task
         self.assertIsNone(caught.exception.__cause__)
 
-    def test_value_is_kept_only_on_request(self):
+    def test_value_outlives_its_lock(self):
         large = bytes(range(256)) * 1000
-        for locks, keeps in ((self.locks, False), (self.make_locks(keep_values=True), True)):
+        for locks in (self.locks, self.make_locks(keep_values=True)):
             for value in (large, b"short", b""):
                 with locks.lock("a") as lock:
                     lock.set_value(value)
                     self.assertEqual(lock.value, value)
                 with locks.lock("a", shared=True) as lock:
-                    self.assertEqual(lock.value, value if keeps else b"")
+                    self.assertEqual(lock.value, value)
         self.assertRaises(lockfs.LockError, lock.set_value, b"after the release")
 
-    def test_expired_ttl_leaves_the_value_valid(self):
+    def test_key_without_a_value_has_no_history(self) -> None:
+        for _ in range(2):
+            with self.locks.lock("a") as lock:
+                self.assertFalse(lock.valid)
+                lock.set_value(b"1")
+            with self.locks.lock("a") as lock:
+                self.assertTrue(lock.valid)
+                lock.set_value(b"")
+            eventually(lambda: not self.has_file("a"))
+        with self.make_locks(keep_values=True).lock("a") as lock:
+            self.assertTrue(lock.valid)
+
+    def test_unused_request_has_no_truth_value(self) -> None:
+        with self.locks.lock_directory() as directory:
+            for request in (
+                self.locks.lock("a", timeout=0),
+                self.locks.lock_all(["a"]),
+                self.locks.lock_directory(),
+                directory.lock("a"),
+                lockfs.FakeSlots(1).lock(),
+            ):
+                self.assertRaisesRegex(TypeError, "with locks.lock.*BusyError", bool, request)
+        with request:
+            self.assertTrue(request)  # as in `if request: request.release()`
+
+    def test_expired_ttl_leaves_the_value_valid_after_opting_out(self):
         locks = self.make_locks(keep_values=True)
-        with self.assertRaises(lockfs.LostError), locks.lock("a", ttl=self.ttl) as lock:
+        request = locks.lock("a", ttl=self.ttl, invalidate_on_error=False)
+        with self.assertRaises(lockfs.LostError), request as lock:
             lock.lost.wait()
         with locks.lock("a") as lock:
             self.assertTrue(lock.valid)
@@ -392,6 +441,7 @@ class Contract:
             async with self.locks.lock("b") as other:
                 await other.aset_value(b"x")
                 self.assertEqual(other.value, b"x")
+                await other.aset_value(b"")
         await asyncio.gather(*tasks)
         self.assertEqual(len(tokens), 200)
         self.assertEqual(tokens, sorted(set(tokens)))
@@ -455,6 +505,9 @@ class Fake(Contract, unittest.IsolatedAsyncioTestCase):
     def waiters(self, key):
         return sum(not file.token for file in list(self.locks._directory.queues.get(key, [])))
 
+    def has_file(self, key: str) -> bool:
+        return key in self.locks._directory.values
+
     def test_needs_nothing_of_linux(self):
         program = """if True:
             import asyncio, os, select, sys
@@ -479,11 +532,7 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         super().setUp()
 
     def tearDown(self):
-        def has_no_descriptors():
-            paths = [os.path.realpath(fd) for fd in Path("/proc/self/fd").iterdir()]
-            return not any(path.startswith(str(self.top)) for path in paths)
-
-        eventually(has_no_descriptors)
+        await_no_descriptors(self.top)
         eventually(lambda: not os.listdir(self.dir))
 
     def make_locks(self, keep_values=False):
@@ -495,17 +544,76 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
     def waiters(self, key):
         return int(os.getxattr(self.dir / key, "user.lockfs.waiters"))
 
+    def has_file(self, key: str) -> bool:
+        return key in os.listdir(self.dir)
+
     def test_removed_directory_is_created_again(self):
         self.dir.rmdir()
         self.assertTrue(is_free(self.locks, "a"))
 
-    def test_directory_with_other_files_is_warned_of_once(self) -> None:
-        (self.top / "used").mkdir()
-        (self.top / "used/marker").touch()
-        with self.assertLogs("lockfs") as logs:
-            for _ in range(2):
-                lockfs.Locks(self.top / "used")
-        self.assertEqual(len(logs.records), 1)
+    def test_only_other_programs_files_stay(self) -> None:
+        used = self.top / "used"
+        used.mkdir()
+        (used / "marker").touch()
+        locks = lockfs.Locks(used)
+        for key in ("a", "marker"):
+            self.assertTrue(is_free(locks, key))
+        eventually(lambda: os.listdir(used) == ["marker"])
+
+    def test_programs_may_disagree_about_keep_values(self) -> None:
+        with lockfs.Locks(self.dir, keep_values=True).lock("a") as lock:
+            lock.set_value(b"1")
+        with self.locks.lock("a") as lock:
+            self.assertEqual(lock.value, b"1")
+        (self.dir / "a").unlink()
+
+    def test_child_is_told_that_it_holds_nothing(self) -> None:
+        program = """if True:
+            import asyncio, lockfs, os, sys
+            with lockfs.Locks(sys.argv[1]).lock("a") as lock:
+                wanted = lock.wanted
+                if os.fork() == 0:
+                    print(lock.lost.is_set(), lock.lost.wait(), wanted.wait(), flush=True)
+                    print(asyncio.run(lock.lost.wait_async()), flush=True)
+                    os._exit(0)
+                os.wait()
+                print(lock.lost.is_set())
+        """
+        output = subprocess.check_output([sys.executable, "-Wignore", "-c", program, self.dir])
+        self.assertEqual(output.split(), [b"True"] * 4 + [b"False"])
+
+    def test_child_may_reuse_the_numbers_of_inherited_descriptors(self) -> None:
+        program = """if True:
+            import gc, lockfs, os, sys
+            locks = lockfs.Locks(sys.argv[1])
+            with locks.lock("a"):
+                pass
+            if os.fork():
+                os._exit(0)
+            os.closerange(3, 1024)
+            own = [os.dup(1) for _ in range(20)]
+            with locks.lock("a"):
+                gc.collect()
+            for fd in own:
+                os.write(fd, b"x")
+        """
+        output = subprocess.check_output([sys.executable, "-Wignore", "-c", program, self.dir])
+        self.assertEqual(output, b"x" * 20)
+
+    def test_candidate_outlasts_a_shortage_of_descriptors(self) -> None:
+        program = """if True:
+            import lockfs, resource, sys
+            locks = lockfs.Locks(sys.argv[1])
+            limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+            def end_shortage(error):
+                resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+                print(error.errno)
+            lockfs._locks.dead_mounts.note_failure = end_shortage
+            print(locks.lead("a", lambda lock: "elected"))
+        """
+        output = subprocess.check_output([sys.executable, "-c", program, self.dir])
+        self.assertEqual(output, b"%d\nelected\n" % errno.EMFILE)
 
     def test_lazy_locks_check_the_mount_until_it_is_there(self):
         with tempfile.TemporaryDirectory() as local:
@@ -515,7 +623,7 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
             (self.top / "orders").mkdir()
             os.symlink(self.top, f"{local}/mount")
             self.assertTrue(is_free(locks, "a"))
-        self.assertEqual(os.getxattr(self.top / "orders", "user.lockfs.ephemeral"), b"1")
+        self.assertEqual(os.getxattr(self.top / "orders", "user.lockfs.ephemeral"), b"keys")
         self.assertRaises(lockfs.NotMountedError, locks.read_value, "a")
 
     def test_successor_waits_for_a_revoked_leader(self):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import threading
+import os
+import re
 import unittest
 from unittest import mock
 
 import lockfs
 from fixtures import OnFakes, OnMount
-from lockfs import _ioctl
 from test_locks import eventually
 
 EXPIRY = "the lock was lost: its TTL expired$"
@@ -81,19 +81,16 @@ class Fake(OnFakes, Contract, unittest.IsolatedAsyncioTestCase):
 
 class Mounted(OnMount, Contract, unittest.IsolatedAsyncioTestCase):
     def test_loss_does_not_wait_for_its_cause(self) -> None:
-        is_committed = threading.Event()  # The daemon holds a notice back until then.
-        read_notice = _ioctl.read_notice
+        def read_without_cause(fd: int, size: int) -> bytes:
+            """The daemon holds the cause back during a commit."""
+            return re.sub(rb"(\nlost \S+) reason=\S+", rb"\1", os.read(fd, size))
 
-        def read_after_commit(fd: int) -> _ioctl.Notice | None:
-            is_committed.wait()
-            return read_notice(fd)
-
-        with self.assertRaisesRegex(lockfs.LostError, EXPIRY):
-            with self.locks.lock("a", ttl=3600) as lock:
-                with mock.patch.object(_ioctl, "read_notice", read_after_commit):
+        patience = mock.patch("lockfs._claim.CLEANUP_WAIT", 3600)  # The release brings the cause.
+        with patience, mock.patch("lockfs._channel.read_descriptor", read_without_cause):
+            with self.assertRaisesRegex(lockfs.LostError, EXPIRY):
+                with self.locks.lock("a", ttl=3600) as lock:
                     lock.renew(1)
                     was_told = lock.lost.wait(30)
-                    is_committed.set()
         self.assertTrue(was_told)
 
 

@@ -1,20 +1,18 @@
 """Tests of watch_all and observe_all, on the stand-in and on the mount in $M."""
 
-import json
 import os
+import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 import lockfs
 from fixtures import OnFakes, OnMount
-from lockfs._listing import ValuesReader
-from lockfs._roster import Roster
+from lockfs import _listing
 from test_locks import eventually
-
-ROSTERS = Path(__file__).parents[4] / "fs/client/testdata/rosters.json"
 
 
 class Following:
@@ -68,13 +66,24 @@ class Following:
         threading.Timer(0.05, stop.set).start()
         self.assertEqual(list(states), [])
 
-    def test_unchanged_text_is_parsed_once(self) -> None:
+    def test_state_that_has_returned_is_not_repeated(self) -> None:
         self.write("a", b"1")
-        read = ValuesReader()
-        directory = self.locks._directory
-        values = read(directory, directory.prefix + ".lock")
-        self.assertEqual(values, {"a": b"1"})
-        self.assertIs(read(directory, directory.prefix + ".lock"), values)
+        stop = threading.Event()
+        slow = self.locks.watch_all(stop=stop)
+        fast = self.locks.watch_all()
+        self.assertEqual((next(slow), next(fast)), ({"a": b"1"}, {"a": b"1"}))
+        for value in (b"2", b"1"):
+            self.write("a", value)
+            self.assertEqual(next(fast), {"a": value})
+        threading.Timer(0.3, stop.set).start()
+        self.assertEqual(list(slow), [])
+
+    def test_swap_of_two_values_is_a_change(self) -> None:
+        states = self.locks.watch_all()
+        for values in ({"a": b"1", "b": b"2"}, {"a": b"2", "b": b"1"}):
+            for key, value in values.items():
+                self.write(key, value)
+            self.assertEqual(next(states), values)
 
 
 class Fake(Following, OnFakes, unittest.IsolatedAsyncioTestCase):
@@ -86,7 +95,7 @@ class Mounted(Following, OnMount, unittest.IsolatedAsyncioTestCase):
         count = 0
         for link in Path("/proc/self/fd").iterdir():
             with suppress(FileNotFoundError):
-                count += os.readlink(link) == f"{self.top}/keys/.lock@events"
+                count += os.readlink(link) == f"{self.top}/keys/.lock@nl,follow=values"
         return count
 
     def test_iterators_share_a_stream_that_closes_after_them(self) -> None:
@@ -98,23 +107,45 @@ class Mounted(Following, OnMount, unittest.IsolatedAsyncioTestCase):
             eventually(lambda: self.count_streams() == 1)
             self.write("a", b"1")
             self.assertEqual(list(results), [{"a": b"1"}] * 3)
+        for states in iterators:
+            self.assertEqual(self.count_streams(), 1)
+            states.close()
         eventually(lambda: self.count_streams() == 0)
 
+    def test_change_decodes_only_its_own_file(self) -> None:
+        expected = {f"key{number}": b"\0" * 2000 for number in range(20)}  # several reads
+        for key, value in expected.items():
+            self.write(key, value)
+        states = self.locks.watch_all()
+        self.assertEqual(next(states), expected)
+        with mock.patch.object(_listing, "parse_fields", wraps=_listing.parse_fields) as parse:
+            self.write("key7", b"new")
+            self.assertEqual(next(states), {**expected, "key7": b"new"})
+        lines = [call.args[0] for call in parse.call_args_list if "name=key" in call.args[0]]
+        self.assertEqual(lines, ["name=key7 data=new"])
 
-class Rosters(unittest.TestCase):
-    def test_scenarios_of_all_languages(self) -> None:
-        for name, steps in json.loads(ROSTERS.read_text()).items():
-            roster = Roster()
-            for step in steps:
-                if step.get("outage"):
-                    roster.note_outage()
-                if step.get("risk"):
-                    roster.note_risk()
-                tokens = step["present"].items()
-                present = {key: lockfs.Leader(b"address", "a", 1, token) for key, token in tokens}
-                members = roster.update(present, step["at"], session_ttl=10)
-                listed = members and {key: member.token for key, member in members.items()}
-                self.assertEqual(listed, step["listed"], f"{name}, at {step['at']} s")
+    def test_key_hides_a_file_with_its_spelling(self) -> None:
+        states = lockfs.Locks(self.top, lazy=True).watch_all()
+        Path(self.top, "a%3Ab").write_bytes(b"key")
+        Path(self.top, "a:b").write_bytes(b"file")
+        self.assertEqual(next(states), {"a:b": b"key"})
+        Path(self.top, "a%3Ab").unlink()
+        self.assertEqual(next(states), {"a:b": b"file"})
+
+    def test_follows_a_symbolic_link_that_changes(self) -> None:
+        self.write("a", b"1")
+        link = Path(self.make_local_directory(), "link")
+        link.symlink_to(f"{self.top}/keys")
+        states = lockfs.Locks(link, lazy=True).watch_all()
+        self.assertEqual(next(states), {"a": b"1"})
+        link.with_name("new").symlink_to(f"{self.top}/leaders")
+        link.with_name("new").rename(link)
+        self.assertEqual(next(states), {})
+
+    def make_local_directory(self) -> str:
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        return directory.name
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -94,25 +95,27 @@ class Mounted(OnMount, Contract, unittest.TestCase):
                 lock.lost.wait()
 
     def test_holder_that_cannot_be_watched_is_told(self) -> None:
-        for method in ("check_lease", "poll_for_loss", "check_deadline"):
-            request = self.locks.lock("a")
-            with self.failing(method), self.assertRaises((lockfs.LostError, Injected)):
-                with request as lock:  # The error can come before the grant is handed over.
+        for function in ("read_descriptor", "Lease.note_report", "Lease.tick"):
+            with self.expect_loss(), self.locks.lock("a") as lock:
+                with mock.patch(f"lockfs._channel.{function}", side_effect=Injected):
                     lock.lost.wait()
         self.expect_to_hear_of_a_revocation()
 
-    def test_waiter_that_cannot_be_woken_is_told(self) -> None:
-        with ThreadPoolExecutor(1) as pool, self.failing("_handle_events"):
-            with self.locks.lock("a"):
-                waiter = pool.submit(self.locks.lock("a").acquire)
-                eventually(lambda: self.locks.status("a").waiters == 1)
-                eventually(lambda: self.is_polled("a"))
-            self.assertRaises(Injected, waiter.result)
+    def test_holder_whose_requests_cannot_be_written_is_told(self) -> None:
+        with self.expect_loss(), self.locks.lock("a") as lock:
+            with mock.patch("lockfs._channel.write_descriptor", side_effect=Injected):
+                self.assertRaises(lockfs.LostError, lock.set_value, b"x")
         self.expect_to_hear_of_a_revocation()
 
-    def is_polled(self, key: str) -> bool:
-        files = lockfs._watcher.watcher.get()._polled.copy().values()
-        return any(file.path.endswith(f"/{key}") and file._is_polled_for_grant for file in files)
+    def test_waiter_that_cannot_be_woken_is_told(self) -> None:
+        holder = os.open(f"{self.top}/keys/a@ex,create", os.O_RDONLY)
+        with ThreadPoolExecutor(1) as pool:
+            waiter = pool.submit(self.locks.lock("a").acquire)
+            eventually(lambda: self.locks.status("a").waiters == 1)
+            with self.failing("note_answer"):
+                os.close(holder)
+                self.assertRaises(Injected, waiter.result)
+        self.expect_to_hear_of_a_revocation()
 
     def test_failed_release_frees_the_lock(self) -> None:
         with self.failing("release"), self.expect_loss(), self.locks.lock("a"):
@@ -122,9 +125,9 @@ class Mounted(OnMount, Contract, unittest.TestCase):
     def test_mock_of_the_clock_leaves_a_holder_watched(self) -> None:
         with self.assertRaisesRegex(lockfs.LostError, self.revocation):
             with self.locks.lock("a") as lock, mock.patch("time.monotonic", side_effect=Injected):
-                watcher = lockfs._watcher.watcher.get()
-                progress = watcher._progress
-                eventually(lambda: watcher._progress > progress + 10)
+                lease = lock._claim._files[f"{self.top}/keys/a"]._channel.lease
+                ticks = set()
+                eventually(lambda: ticks.add(lease._tick_due_at) or len(ticks) > 3)
                 self.revoke("a")
                 lock.lost.wait()
 

@@ -41,14 +41,14 @@ def inspect(locks: lockfs.Locks, stop: threading.Event) -> bool:
 
 
 def migrate(orders: lockfs.Locks, partner: lockfs.Slots) -> int:
-    with orders.lock_directory(mode="pr", invalidate_on_error=True) as lock:
+    with orders.lock_directory(mode="pr", invalidate_on_error=False) as lock:
         lock.convert("ex", timeout=5)
         with partner.lock(timeout=5) as call:
             return 0 if lock.wanted.is_set() else call.slot
 
 
 async def migrate_order(tenants: lockfs.Locks, orders: lockfs.Locks) -> int:
-    async with tenants.lock_directory(inherit=False) as directory:
+    async with tenants.lock_directory() as directory:
         async with directory.lock("a"), directory.within(orders).lock_all([7]) as locks:
             return locks[7].token
 
@@ -67,3 +67,13 @@ async def follow(locks: lockfs.Locks) -> str:
     async with lockfs.FakeSlots(2).lock() as call:
         await call.wanted.wait_async()
     return (await locks.astatus("a")).holders[0].since.isoformat()
+
+
+async def serve(web: lockfs.Locks) -> bool:
+    async def is_healthy() -> bool:
+        return True
+
+    web.register("a", "text").close()  # type: ignore[arg-type]
+    with web.register("a", b"address", ttl=None, check=lambda: True) as first:
+        async with web.aregister("b", b"address", check=is_healthy) as second:
+            return first.error is None or isinstance(second.error, lockfs.UnhealthyError)

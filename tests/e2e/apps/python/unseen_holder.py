@@ -5,7 +5,7 @@ import sys
 import lockfs
 
 orders = lockfs.Locks(sys.argv[1])
-with orders.lock_directory(inherit=False) as tenant:
+with orders.lock_directory() as tenant:
     try:
         with tenant.lock("7", timeout=20):
             pass

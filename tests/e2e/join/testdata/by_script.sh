@@ -20,7 +20,7 @@ prints '/etc/hosts' exits 64 ssh host1 'lockfs mount --config /etc/lockfs/lockfs
 exits 64 ssh host1 'lockfs mount --join 10.0.0.2 --data-dir /run/data --mkdir /run/locks 2>&1' >said
 prints 'it is a loopback address' cat said
 
-echo "- a host that is in a cluster already only gets a warning, since version 0.5 ran with such settings"
+echo "- a host that is in a cluster already only gets a warning"
 alone='lockfs mount --data-dir /run/alone --mkdir /run/locks'
 for join in '' '--join 10.0.0.2'; do
 	ssh host1 "exec $alone $join" >said 2>&1 &

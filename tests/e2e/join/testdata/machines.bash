@@ -78,6 +78,6 @@ release() {
 # counts N PATTERN HOST succeeds if so many lines of lockfs hosts match.
 counts() { [ "$(ssh "$3" lockfs hosts | grep -cE "$2" || true)" = "$1" ]; }
 
-# block_of START prints the block of the page on clusters whose first line starts so.
-block_of() { sed -n "/^$1/,/^\`\`\`/p" "$top/cmd/manual/cluster.md" | sed '$d' | grep .; }
+# block_of START prints the block of the pages on membership and security whose first line starts so.
+block_of() { sed -n "/^$1/,/^\`\`\`/p" "$top"/cmd/manual/{membership,security}.md | sed '$d' | grep .; }
 eval "$(block_of 'round() ')"

@@ -47,7 +47,7 @@ await_healthy
 has_value host3
 
 echo "- a backup that fails leaves the previous one"
-back_up=$(grep '^ssh host1 .* snapshot save' "$top/cmd/manual/backup.md")
+back_up=$(grep '^ssh host1 .* snapshot save' "$top/cmd/manual/recovery.md")
 eval "$back_up"
 cp locks.snap saved.snap
 stop host1

@@ -79,9 +79,12 @@ echo "- a host that has left says so"
 ssh host4 lockfs leave
 await prints 'this host left its cluster' ssh host4 lockfs status
 
-echo "- a host that starts anew warns that its old cluster still runs"
+echo "- a host that starts anew stops, and if it is overruled, warns that its old cluster still runs"
 ssh host2 systemctl stop lockfs
 ssh host2 'find /var/lib/lockfs -mindepth 1 -delete'
 ssh host2 "sed -i '/^cluster-id /d; /^join /d' /etc/lockfs/lockfs.cluster.toml"
-start host2
+ssh host2 systemctl start --no-block lockfs
+await prints ActiveState=failed ssh host2 systemctl show lockfs
+prints 'looks for a member at this address' tail -n 1 host2.log
+ssh host2 lockfs mount --allow-second-cluster --config /etc/lockfs/lockfs.toml /run/locks &>>host2.log &
 await prints 'two clusters may grant the same locks' ssh host2 lockfs hosts

@@ -1,7 +1,7 @@
 # The page's line for a transient host, on a machine that gets the name and address of an earlier one.
 boot 1 2
 start host1
-join_line=$(sed -n 's/^worker\$ //p' "$top/cmd/manual/cluster.md" | grep .)
+join_line=$(sed -n 's/^worker\$ //p' "$top/cmd/manual/membership.md" | grep .)
 
 refuses 64 'a transient host does not vote' host2 "$join_line --witness"
 ssh host2 "$join_line" >out

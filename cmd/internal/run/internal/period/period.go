@@ -143,6 +143,22 @@ func (p Period) Between(from, to time.Time) int64 {
 	return p.number(to) - p.number(from)
 }
 
+// maxEarliness is how early a timer may fire and still count for the period that it was set for.
+const maxEarliness = 5 * time.Second
+
+// ImminentStart returns the start of the next period, if that is at most maxEarliness and a tenth of
+// a period away. A call at such a time comes from a timer that has fired early.
+func (p Period) ImminentStart(now time.Time) (start time.Time, isImminent bool) {
+	latest := now.Add(min(maxEarliness, p.length/10))
+	// Every period starts at a whole second.
+	for t := now.Truncate(time.Second).Add(time.Second); !t.After(latest); t = t.Add(time.Second) {
+		if p.Between(now, t) > 0 {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
 // Since is like [Period.Between], but for deciding whether a job is due. The start argument is when
 // the job last started, and call is when it was invoked again.
 //

@@ -139,6 +139,26 @@ func TestStartingAtMovesTheBoundaries(t *testing.T) {
 	}
 }
 
+func TestOnlyTheLastMomentsCountForTheNextPeriod(t *testing.T) {
+	for _, c := range []struct{ period, now, start string }{
+		{"1d", "2027-02-01T23:59:55+01:00", "2027-02-02T00:00:00+01:00"},
+		{"1d", "2027-02-01T23:59:59.999+01:00", "2027-02-02T00:00:00+01:00"},
+		{"1d", "2027-02-01T23:59:54.9+01:00", ""},
+		{"1d", "2027-02-02T00:00:00+01:00", ""},
+		{"1d from 03:00", "2027-02-01T02:59:58Z", "2027-02-01T03:00:00Z"},
+		{"1d from 03:00", "2027-02-01T23:59:58Z", ""},
+		{"month", "2027-02-28T23:59:58Z", "2027-03-01T00:00:00Z"},
+		{"20s", "2027-02-01T10:00:18Z", "2027-02-01T10:00:20Z"},
+		{"20s", "2027-02-01T10:00:17Z", ""},
+		{"1s", "2027-02-01T10:00:00.5Z", ""},
+	} {
+		start, isImminent := mustParse(t, c.period).ImminentStart(mustParseTime(t, c.now))
+		if isImminent != (c.start != "") || (isImminent && !start.Equal(mustParseTime(t, c.start))) {
+			t.Errorf("period %s: ImminentStart(%s) = %v, %v, want %q", c.period, c.now, start, isImminent, c.start)
+		}
+	}
+}
+
 func TestStartingAtRejectsInvalidStarts(t *testing.T) {
 	for _, c := range [][2]string{
 		{"30m", "00:10"}, {"1d", ""}, {"1d", "24:00"}, {"1d", "23"}, {"1d", "Sun 23:00"}, {"1w", "Sun"}, {"1w", "3 23:00"},
@@ -167,15 +187,20 @@ func TestZone(t *testing.T) {
 		{"", ":Asia/Tokyo", "+0900", false},
 		{"", "CET-1CEST,M3.5.0,M10.5.0/3", "+0200", false},
 		{"<+0545>-5:45\r", "", "+0545", false},
-		{"Europe/Berln", "Asia/Tokyo", "+0900", true},
-		{"Etc/GMT+15", "UTC", "+0000", true},
-		{"CET-1CEST,M13", "UTC", "+0000", true},
-		{"/no/such/file", "UTC", "+0000", true},
+		{"Europe/Berln", "Asia/Tokyo", "", true},
+		{"Etc/GMT+15", "UTC", "", true},
+		{"CET-1CEST,M13", "UTC", "", true},
+		{"", "Europe/Berln", "", true},
+		{"/no/such/file", "UTC", "", true},
 	} {
 		t.Setenv("CRON_TZ", c.cronTZ)
 		t.Setenv("TZ", c.tz)
 		zone, err := Zone()
-		if offset := summer.In(zone).Format("-0700"); offset != c.offset || (err != nil) != c.fails {
+		offset := ""
+		if err == nil {
+			offset = summer.In(zone).Format("-0700")
+		}
+		if offset != c.offset || (err != nil) != c.fails {
 			t.Errorf("Zone gave offset %s and error %v, want %+v", offset, err, c)
 		}
 	}

@@ -24,46 +24,46 @@ abstract class Acquisition {
    */
   abstract CompletableFuture<Void> withdraw();
 
+  /** Returns the nanoseconds until the request may need {@link #startTimer} in order to end. */
+  long nanosUntilOverdue() {
+    return Waits.FOREVER;
+  }
+
+  /**
+   * Makes the request end on time even if the daemon is frozen. A caller that waits puts this off
+   * until the request is overdue, so most requests never wake the timer's thread.
+   */
+  void startTimer() {}
+
   final Grant await() throws InterruptedException {
     try {
-      Waits.await(result);
+      Waits.await(result, nanosUntilOverdue());
+      if (!result.isDone()) {
+        startTimer();
+        Waits.await(result, Waits.FOREVER);
+      }
     } catch (InterruptedException e) {
-      Waits.awaitAtMost(CLEANUP_AFTER_INTERRUPT, withdraw());
+      Waits.awaitUninterruptibly(withdraw(), CLEANUP_AFTER_INTERRUPT.toNanos());
       throw e;
     }
-    return awaitUninterruptibly();
+    return joinResult();
   }
 
   final Grant awaitUninterruptibly() {
+    Waits.awaitUninterruptibly(result, nanosUntilOverdue());
+    if (!result.isDone()) {
+      startTimer();
+    }
+    return joinResult();
+  }
+
+  private Grant joinResult() {
     try {
       return Waits.join(result);
     } catch (CompletionException e) {
-      Waits.awaitAtMost(CLEANUP_AFTER_FAILURE, withdraw());
+      Waits.awaitUninterruptibly(withdraw(), CLEANUP_AFTER_FAILURE.toNanos());
       throw withCallersStack(e.getCause());
     }
-  }
-
-  /** Returns a future for the application. */
-  final CompletableFuture<HeldLock> toFuture() {
-    CompletableFuture<HeldLock> future = new CompletableFuture<>();
-    result.whenCompleteAsync(
-        (grant, failure) -> {
-          if (failure == null) {
-            future.complete(grant);
-          } else {
-            future.completeExceptionally(failure);
-          }
-        },
-        Threads.CALLBACKS);
-    future.whenComplete(
-        (lock, failure) -> {
-          boolean hasGrant = result.isDone() && !result.isCompletedExceptionally();
-          boolean isDelivered = hasGrant && lock == result.join();
-          if (!isDelivered) {
-            withdraw();
-          }
-        });
-    return future;
   }
 
   private static LockException withCallersStack(Throwable failure) {

@@ -1,9 +1,7 @@
 package io.github.lockfs;
 
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.Iterator;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -13,8 +11,8 @@ import java.util.Set;
 /**
  * Keeps the tail of a crowd for one key in the JVM, in order, until the daemon has room for it.
  *
- * <p>Each waiter in the daemon has an open file, and each commit of the key's value makes the
- * daemon update all of those in the kernel. Thousands of them would stall the holder.
+ * <p>Each waiter in the daemon counts toward max-waiters, so one busy key could otherwise make the
+ * daemon refuse the requests for all others.
  *
  * <p>A TTL protects other processes if this one hangs. They would have to wait out the TTL of each
  * of its waiters in turn, so requests with a TTL are admitted one at a time.
@@ -23,32 +21,35 @@ final class Admission {
   private static final int MAX_ADMITTED = 16;
 
   /** Has the keys that have requests. Its monitor also guards their fields. */
-  private static final Map<Path, Admission> BY_KEY = new HashMap<>();
+  private static final Map<String, Admission> BY_KEY = new HashMap<>();
 
-  private final Set<Ticket> admitted = new HashSet<>();
+  private final List<Ticket> admitted = new ArrayList<>(1);
   private final Set<Ticket> backlog = new LinkedHashSet<>();
 
   private Admission() {}
 
   /** Starts a request, now or in its turn. */
-  static void enter(Path key, Ticket ticket) {
-    List<Ticket> next;
+  static void enter(String key, Ticket ticket) {
     synchronized (BY_KEY) {
       Admission admission = BY_KEY.computeIfAbsent(key, absent -> new Admission());
-      admission.backlog.add(ticket);
-      next = admission.admit();
+      if (!admission.backlog.isEmpty() || !admission.hasRoomFor(ticket)) {
+        admission.backlog.add(ticket);
+        return;
+      }
+      admission.admitted.add(ticket);
     }
-    next.forEach(Ticket::start);
+    ticket.start();
   }
 
   /** Notes that a request has stopped waiting, and starts those that it has kept out. */
-  static void leave(Path key, Ticket ticket) {
+  static void leave(String key, Ticket ticket) {
     List<Ticket> next;
     synchronized (BY_KEY) {
       Admission admission = BY_KEY.get(key);
-      admission.admitted.remove(ticket);
-      admission.backlog.remove(ticket);
-      next = admission.admit();
+      if (!admission.admitted.remove(ticket)) {
+        admission.backlog.remove(ticket);
+      }
+      next = admission.backlog.isEmpty() ? List.of() : admission.admit();
       if (admission.admitted.isEmpty()) {
         BY_KEY.remove(key);
       }

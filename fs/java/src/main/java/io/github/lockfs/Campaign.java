@@ -1,7 +1,5 @@
 package io.github.lockfs;
 
-import java.lang.System.Logger.Level;
-import java.time.Duration;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 
@@ -13,17 +11,10 @@ import java.util.concurrent.CompletableFuture;
  * and both arrive together when a host shuts down.
  */
 final class Campaign<E extends Exception> {
-  /** Well above the time for which a restart or a crash leaves a host without its mount. */
-  private static final Duration TIME_TO_WARN = Duration.ofSeconds(10);
-
-  private static final String DEAD_MOUNT_ADVICE =
-      "; if the daemon is running again, a container's volume still has the old mount: restart the"
-          + " container, and use the mount point's parent as its volume; see lockfs help install";
-
   private final AbstractLocks locks;
   private final Request request;
   private final Work<E> work;
-  private boolean hasWarned;
+  private final OutageWarning warning = new OutageWarning("campaign");
 
   Campaign(AbstractLocks locks, Request request, Work<E> work) {
     this.locks = locks;
@@ -50,17 +41,15 @@ final class Campaign<E extends Exception> {
   }
 
   private Grant awaitElection() throws InterruptedException {
-    long failuresWithoutMount = 0;
+    warning.reset();
     while (true) {
-      Threads.throwIfInterrupted();
       try {
-        return locks.start(request).await();
-      } catch (DisconnectedException | NotMountedException | LockLostException e) {
-        boolean hasNoMount = e instanceof NotMountedException || isDeadMount(e);
-        failuresWithoutMount = hasNoMount ? failuresWithoutMount + 1 : 0;
-        if (failuresWithoutMount > TIME_TO_WARN.dividedBy(Threads.OUTAGE_PAUSE)) {
-          warnOnce(e);
+        return locks.acquire(request);
+      } catch (LockException e) {
+        if (!mayPass(e)) {
+          throw e;
         }
+        warning.note(e);
       }
       Thread.sleep(Threads.OUTAGE_PAUSE.toMillis());
     }
@@ -72,7 +61,7 @@ final class Campaign<E extends Exception> {
     Thread thread = new Thread(() -> outcome.complete(runWork(lock)), "lockfs-leader");
     thread.start();
     try {
-      Waits.await(CompletableFuture.anyOf(outcome, lock.reasonToStop()));
+      Waits.await(CompletableFuture.anyOf(outcome, lock.reasonToStop()), Waits.FOREVER);
     } catch (InterruptedException e) {
       lock.depose("the campaign was interrupted");
       thread.interrupt();
@@ -95,6 +84,7 @@ final class Campaign<E extends Exception> {
       work.run(lock);
       return null;
     } catch (Throwable failure) {
+      lock.noteFailedWork();
       return failure;
     }
   }
@@ -110,17 +100,10 @@ final class Campaign<E extends Exception> {
     }
   }
 
-  private void warnOnce(LockException failure) {
-    if (hasWarned) {
-      return;
-    }
-    hasWarned = true;
-    String advice = isDeadMount(failure) ? DEAD_MOUNT_ADVICE : "";
-    String message = "lockfs: still waiting for a mount: " + failure.getMessage() + advice;
-    System.getLogger(Locks.class.getPackageName()).log(Level.WARNING, message);
-  }
-
-  private static boolean isDeadMount(LockException failure) {
-    return Errno.of(failure.getCause()) == Errno.ENOTCONN;
+  private static boolean mayPass(LockException failure) {
+    return Failures.isOutage(failure)
+        || failure instanceof LockLostException
+        || Failures.isAtLimit(failure)
+        || Failures.isJvmExhausted(failure);
   }
 }

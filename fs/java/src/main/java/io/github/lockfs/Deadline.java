@@ -34,9 +34,13 @@ final class Deadline {
    * @param newTick enough time for a healthy daemon to answer
    */
   synchronized void extend(long newTime, long newTick) {
-    if (newTime - time <= 0) {
-      return;
+    if (newTime - time > 0) {
+      set(newTime, newTick);
     }
+  }
+
+  /** Is like {@link #extend}, but can also make the deadline earlier. */
+  synchronized void set(long newTime, long newTick) {
     time = newTime;
     tick = newTick;
     mayGrantExtraTick = true;

@@ -1,15 +1,12 @@
 package io.github.lockfs;
 
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.nio.channels.FileChannel;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 
 /** A directory of keys, and the file calls that set it up. They block. */
 record Directory(Path path, boolean keepsValues) {
@@ -17,8 +14,6 @@ record Directory(Path path, boolean keepsValues) {
 
   private static final int SET_GROUP_ID = 02000;
   private static final int STICKY = 01000;
-
-  private static final Set<Path> WARNED = ConcurrentHashMap.newKeySet();
 
   Directory(Path path, boolean keepsValues) {
     this.path = path.toAbsolutePath().normalize();
@@ -30,16 +25,49 @@ record Directory(Path path, boolean keepsValues) {
     create(path);
   }
 
-  /** Makes the directory ephemeral, or marks it as one that keeps its values. */
-  void applySetting() throws IOException {
-    setEphemeral(!keepsValues);
-    if (!keepsValues && keepsFiles() && WARNED.add(path)) {
-      String message =
-          "lockfs: " + path + " had other programs' files, so it is not ephemeral, and key files"
-              + " will pile up; give the keys a directory of their own";
-      System.Logger logger = System.getLogger(Locks.class.getPackageName());
-      logger.log(Level.WARNING, message);
+  /**
+   * Checks the mount as {@link #create} does, but creates nothing.
+   *
+   * @return whether the directory exists
+   */
+  boolean checkMount() throws IOException {
+    Path closest = findClosest();
+    while (true) {
+      checkDaemon(closest);
+      // If lockfs was mounted just before that check, we have looked at the bare mount point.
+      Path checked = closest;
+      closest = findClosest();
+      if (closest.equals(checked)) {
+        return closest.equals(path);
+      }
     }
+  }
+
+  /** Returns the device and inode to which the path leads. */
+  Object identity() throws IOException {
+    return stat(path).fileKey();
+  }
+
+  /** Tells whether the path no longer has an {@link #identity}. An outage does not count. */
+  boolean isReplaced(Object identity) {
+    try {
+      return !identity.equals(identity());
+    } catch (IOException e) {
+      return Errno.of(e) == Errno.ENOENT;
+    }
+  }
+
+  /** Tells the daemon that the directory is for keys, which cannot conflict with other uses. */
+  void applySetting() throws IOException {
+    FileChannel.open(path.resolve(".lock@nl,async,ephemeral=keys")).close();
+  }
+
+  /** Returns the option that says how long a request's file and value live. */
+  String lifetimeOption(Request request) {
+    if (keepsValues) {
+      return "keep";
+    }
+    return request.isLeader() ? "term" : "key";
   }
 
   /** Fails with EIO if the host has no lease. */
@@ -47,18 +75,13 @@ record Directory(Path path, boolean keepsValues) {
     Files.readAllBytes(path.resolve(".lock"));
   }
 
-  private void setEphemeral(boolean isEphemeral) throws IOException {
-    FileChannel.open(path.resolve(".lock@nl,async,ephemeral=" + (isEphemeral ? 1 : 0))).close();
-  }
-
-  /** This changes nothing in a directory that has accepted ephemeral=1. */
-  private boolean keepsFiles() {
-    try {
-      setEphemeral(false);
-      return true;
-    } catch (IOException e) {
-      return false;
+  /** Returns the path if it exists, and otherwise its closest parent that does. */
+  private Path findClosest() throws IOException {
+    Path closest = path;
+    while (!exists(closest)) {
+      closest = closest.getParent();
     }
+    return closest;
   }
 
   private static void create(Path directory) throws IOException {
@@ -71,11 +94,25 @@ record Directory(Path path, boolean keepsValues) {
         // Somebody else was first.
       }
     }
+    checkDaemon(directory);
+  }
+
+  /** Refuses a cluster that is too old. It fails with ENOENT outside of the lock view. */
+  private static void checkDaemon(Path directory) throws IOException {
     if (!stat(directory).isDirectory()) {
       throw Errno.ENOTDIR.exception(); // Java 25 would report the next call's as a missing file.
     }
-    stat(directory.resolve(".lock@nl,nodlckwt")); // Only lockfs has this name.
-    stat(directory.resolve(".lock@pw,held,feed=1,tag=1,replace")); // EINVAL before version 0.11
+    try {
+      stat(directory.resolve(".lock@nl,level=6"));
+    } catch (IOException e) {
+      if (Errno.of(e) != Errno.EINVAL) {
+        throw e;
+      }
+      throw new UnsupportedDaemonException(
+          "this package needs lockfs 0.13 at format level 6; upgrade the daemons, and run"
+              + " lockfs upgrade --now",
+          e);
+    }
   }
 
   /** Lets a team keep its access below its own directory, whatever the umask. */

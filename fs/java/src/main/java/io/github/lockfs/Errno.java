@@ -2,7 +2,6 @@ package io.github.lockfs;
 
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
-import java.nio.file.DirectoryNotEmptyException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.FileSystemException;
 import java.nio.file.NoSuchFileException;
@@ -35,7 +34,6 @@ enum Errno {
   EROFS(30, "Read-only file system"),
   ENAMETOOLONG(36, "File name too long", "Filename too long"),
   ENOLCK(37, "No locks available"),
-  ENOTEMPTY(39, "Directory not empty"),
   EOPNOTSUPP(95, "Operation not supported", "Not supported"),
   ECONNABORTED(103, "Software caused connection abort", "Connection aborted"),
   ENOTCONN(107, "Transport endpoint is not connected", "Socket not connected"),
@@ -63,8 +61,6 @@ enum Errno {
       return EACCES;
     } else if (failure instanceof FileAlreadyExistsException) {
       return EEXIST;
-    } else if (failure instanceof DirectoryNotEmptyException) {
-      return ENOTEMPTY;
     } else if (failure instanceof IOException e) {
       Errno errno = ofEnglishText(textOf(e));
       return errno != OTHER ? errno : Translations.find(textOf(e));

@@ -2,7 +2,6 @@ package io.github.lockfs;
 
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
-import java.nio.file.DirectoryNotEmptyException;
 
 /** Turns the failures of system calls into exceptions that say what to do. */
 final class Failures {
@@ -15,22 +14,13 @@ final class Failures {
   static LockException ofDirectory(String path, Throwable wrapped) {
     Throwable cause = Errno.unwrap(wrapped);
     String at = path + ": ";
+    if (cause instanceof UnsupportedDaemonException) {
+      return new UnsupportedDaemonException(at + cause.getMessage(), cause.getCause());
+    }
     return switch (Errno.of(cause)) {
-      case EINVAL -> new UnsupportedDaemonException(
-          at + "the Java package needs lockfs 0.11 or later; upgrade the daemon", cause);
       case EOPNOTSUPP -> new NotMountedException(at + NO_MOUNT, cause);
-      case EACCES -> new LockException(
+      case EACCES, EPERM -> new LockException(
           at + "this user cannot create or write the directory; " + accessAdvice(cause), cause);
-      case EPERM -> new LockException(
-          at + "only the directory's owner can set it up, and its parent must not be ephemeral;"
-              + " chown it, or use another directory",
-          cause);
-      case ENOTEMPTY -> new LockException(
-          at + "it has files to keep; use Locks.keepingValues, or give the keys a new directory"
-              + exampleOfFile(cause),
-          cause);
-      case EEXIST -> new LockException(
-          at + "it is ephemeral and cannot keep values; use a new directory", cause);
       default -> ofRequest(path, cause);
     };
   }
@@ -60,12 +50,39 @@ final class Failures {
           at + "this user has used up their share of the daemon's memory; make fewer requests at"
               + " a time, or raise the setting max-user-client-memory",
           cause);
-      case EMFILE, ENFILE -> new LockException(
-          at + "too many open files; each lock and each waiter needs one, so raise ulimit -n",
-          cause);
+      case EMFILE, ENFILE -> new LockException(at + "too many open files; raise ulimit -n", cause);
       case ENOTDIR, EISDIR, ENAMETOOLONG -> new LockException(
           at + "the path cannot be used (" + cause + "); give the keys a new directory", cause);
       default -> ofUnknownCause(at, cause);
+    };
+  }
+
+  /** Explains why a directory cannot be followed. */
+  static LockException ofFollower(String path, Throwable cause) {
+    String at = path + ": ";
+    return switch (Errno.of(cause)) {
+      case EACCES, EPERM -> new LockException(
+          at + "this user cannot list the directory; " + accessAdvice(cause), cause);
+      case ENOTDIR -> new LockException(
+          at + "not a directory; a file is in the place of the directory or of a parent", cause);
+      case EFBIG -> new LockException(
+          at + "the names and values in the directory exceed 16 MiB; spread its keys over several"
+              + " directories",
+          cause);
+      default -> ofDirectory(path, cause);
+    };
+  }
+
+  /** Explains why a member's request has failed. */
+  static LockException ofMember(String path, Throwable cause) {
+    String at = path + ": ";
+    return switch (Errno.of(cause)) {
+      case EBUSY -> new LockBusyException(at + "the name is taken or locked; see lockfs why");
+      case EEXIST -> new LockException(
+          at + "the name has a stored value, which registering would erase; use another key",
+          cause);
+      case ENOENT, ESTALE -> new LockException(at + "the directory has been removed", cause);
+      default -> ofRequest(path, cause);
     };
   }
 
@@ -86,6 +103,25 @@ final class Failures {
     return new DisconnectedException(path + ": " + problem, Errno.unwrap(refusal));
   }
 
+  static boolean isOutage(LockException failure) {
+    return failure instanceof DisconnectedException || failure instanceof NotMountedException;
+  }
+
+  static boolean isAtLimit(LockException failure) {
+    Errno errno = Errno.of(failure.getCause());
+    return errno == Errno.ENOMEM || errno == Errno.ENOSPC || errno == Errno.EDQUOT;
+  }
+
+  /**
+   * Tells whether descriptors or threads have run out. That gets no warning, because the JDK's
+   * logger opens files at its first use, and stays broken if it cannot.
+   */
+  static boolean isJvmExhausted(LockException failure) {
+    Throwable cause = failure.getCause();
+    Errno errno = Errno.of(cause);
+    return errno == Errno.EMFILE || errno == Errno.ENFILE || cause instanceof OutOfMemoryError;
+  }
+
   /** An error whose text is not recognized may well be an outage, which a leader must outlast. */
   private static LockException ofUnknownCause(String at, Throwable cause) {
     String message = at + "the call failed (" + cause + "); see lockfs status and the daemon's log";
@@ -101,9 +137,5 @@ final class Failures {
       return denial.getReason();
     }
     return "give this user access with chown or chmod";
-  }
-
-  private static String exampleOfFile(Throwable cause) {
-    return cause instanceof DirectoryNotEmptyException e ? " (found " + e.getFile() + ")" : "";
   }
 }

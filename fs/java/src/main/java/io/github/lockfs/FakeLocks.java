@@ -14,7 +14,8 @@ import java.util.concurrent.Future;
  * A stand-in for {@link Locks} in unit tests. It needs no mount, and runs on any operating system.
  *
  * <p>Each instance is one directory, and excludes only the callers that share it. Timeouts, TTLs,
- * shared locks, values and leaders work as on a mount, in real time. Values have no size limit.
+ * shared locks, values, leaders, members and followers work as on a mount, in real time. There are
+ * no outages, and a lock's value has no size limit.
  *
  * <pre>{@code
  * FakeLocks orders = new FakeLocks();
@@ -24,14 +25,21 @@ import java.util.concurrent.Future;
  * }</pre>
  */
 public final class FakeLocks extends AbstractLocks implements Locks {
+  private static final String HOST = "localhost";
+  private static final long PID = ProcessHandle.current().pid();
+
   private final boolean keepsValues;
 
   /** Its monitor guards all state of the keys and their requests. */
   private final Map<String, Key> keys = new HashMap<>();
 
+  private final FakeListing values = new FakeListing();
+  private final FakeListing members = new FakeListing();
+  private final FakeListing leaders = new FakeListing();
+
   private long lastToken;
 
-  /** Creates a stand-in for {@link Locks#in}, where a value is deleted with its key's last lock. */
+  /** Creates a stand-in for {@link Locks#in}. */
   public FakeLocks() {
     this(false);
   }
@@ -43,7 +51,7 @@ public final class FakeLocks extends AbstractLocks implements Locks {
   /**
    * Creates a stand-in for {@link Locks#keepingValues}.
    *
-   * @return an empty directory whose keys keep their values
+   * @return an empty directory whose keys stay, even without a value
    */
   public static FakeLocks keepingValues() {
     return new FakeLocks(true);
@@ -52,6 +60,7 @@ public final class FakeLocks extends AbstractLocks implements Locks {
   /**
    * Makes the holders of a key lose their locks, if there are any. The loss of an exclusive lock
    * marks the value invalid. Unlike on a mount, the next holder starts without waiting for them.
+   * A member is removed until its next renewal.
    *
    * @param key the key to revoke
    */
@@ -64,6 +73,9 @@ public final class FakeLocks extends AbstractLocks implements Locks {
           state.isValid = false;
         }
         holder.lose("it was revoked");
+      }
+      if (state != null && state.member != null) {
+        state.member.leave();
       }
     }
   }
@@ -97,6 +109,20 @@ public final class FakeLocks extends AbstractLocks implements Locks {
     }
   }
 
+  @Override
+  Publisher follow(Subject subject, String name) {
+    return switch (subject) {
+      case VALUES -> values.publisher;
+      case MEMBERS -> members.publisher;
+      case LEADER -> leaders.publisher;
+    };
+  }
+
+  @Override
+  Member newMember(String name, byte[] value) {
+    return new FakeMember(name, value);
+  }
+
   /** Describes a key for the project's own tests. */
   Status status(String key) {
     synchronized (keys) {
@@ -109,20 +135,25 @@ public final class FakeLocks extends AbstractLocks implements Locks {
   /** The token of a shared holder is 0. */
   record Status(List<Long> holderTokens, int waiters, byte[] value) {}
 
+  private static String describeHolder(String mode) {
+    return "it is held in " + mode + " by " + HOST + ":" + PID + "/java";
+  }
+
   /** A key's holders, its waiters in the order of their arrival, and its value. */
   private final class Key {
     private final String name;
     private final List<FakeGrant> holders = new ArrayList<>();
     private final Deque<Waiter> waiters = new ArrayDeque<>();
     private byte[] value = new byte[0];
-    private boolean isValid = true;
+    private boolean isValid = keepsValues;
+    private FakeMember member; // null unless one holds the name
 
     Key(String name) {
       this.name = name;
     }
 
     boolean admits(FakeGrant grant) {
-      return holders.stream().noneMatch(grant::conflictsWith);
+      return member == null && holders.stream().noneMatch(grant::conflictsWith);
     }
 
     /** Follows each change of the holders or the waiters. */
@@ -138,10 +169,86 @@ public final class FakeLocks extends AbstractLocks implements Locks {
           holder.noteWanted();
         }
       }
-      if (!keepsValues && holders.isEmpty()) {
+      updateListings();
+      if (!keepsValues && holders.isEmpty() && value.length == 0) {
         keys.remove(name, this);
       }
       winners.forEach(winner -> winner.result.complete(winner.grant));
+    }
+
+    void updateListings() {
+      Holder leader = null;
+      if (!holders.isEmpty() && !holders.get(0).isShared()) {
+        FakeGrant holder = holders.get(0);
+        leader = new Holder(holder.hasSetValue ? value : new byte[0], HOST, PID, holder.token());
+      }
+      leaders.set(name, leader);
+      values.set(name, value.length == 0 ? null : Holder.ofValue(value));
+      if (member != null) {
+        members.set(name, new Holder(value, HOST, PID, member.token));
+      } else {
+        members.set(name, leader != null && leader.value().length > 0 ? leader : null);
+      }
+    }
+
+    List<String> describeObstacles(FakeGrant grant) {
+      if (member != null) {
+        return List.of(describeHolder("EX"));
+      }
+      return holders.stream().filter(grant::conflictsWith).map(FakeGrant::describe).toList();
+    }
+  }
+
+  private final class FakeMember implements Member {
+    private final String name;
+    private final byte[] value;
+    private long token;
+
+    FakeMember(String name, byte[] value) {
+      this.name = name;
+      this.value = value;
+    }
+
+    @Override
+    public String path() {
+      return name;
+    }
+
+    /** Ignores the TTL, because the stand-in cannot outlast a stop of its own process. */
+    @Override
+    public void renew(boolean isHealthy, Duration ttl) {
+      if (!isHealthy) {
+        leave();
+        return;
+      }
+      synchronized (keys) {
+        Key key = keys.computeIfAbsent(name, Key::new);
+        if (key.member == this) {
+          return;
+        } else if (key.member != null || !key.holders.isEmpty()) {
+          throw Failures.ofMember(name, Errno.EBUSY.exception());
+        } else if (key.value.length > 0) {
+          throw Failures.ofMember(name, Errno.EEXIST.exception());
+        }
+        lastToken++;
+        token = lastToken;
+        key.member = this;
+        key.value = value;
+        key.update();
+      }
+    }
+
+    @Override
+    public void leave() {
+      synchronized (keys) {
+        Key key = keys.get(name);
+        if (key != null && key.member == this) {
+          key.member = null;
+          key.value = new byte[0];
+          key.isValid = false;
+          key.update();
+        }
+      }
     }
   }
 
@@ -174,8 +281,7 @@ public final class FakeLocks extends AbstractLocks implements Locks {
         if (!key.waiters.remove(this)) {
           return;
         }
-        List<String> obstacles =
-            key.holders.stream().filter(grant::conflictsWith).map(FakeGrant::describe).toList();
+        List<String> obstacles = key.describeObstacles(grant);
         key.update();
         result.completeExceptionally(
             Obstacles.timeout(
@@ -189,6 +295,9 @@ public final class FakeLocks extends AbstractLocks implements Locks {
 
     /** Counts the renewals, so that a timer that has been replaced does nothing. */
     private long ttlCount;
+
+    private boolean hasSetValue;
+    private boolean hasTermValue;
 
     private Future<?> expiry = CompletableFuture.completedFuture(null);
 
@@ -206,8 +315,7 @@ public final class FakeLocks extends AbstractLocks implements Locks {
     }
 
     String describe() {
-      String process = "localhost:" + ProcessHandle.current().pid() + "/java";
-      return "it is held in " + (isShared() ? "PR" : "EX") + " by " + process;
+      return describeHolder(isShared() ? "PR" : "EX");
     }
 
     void start() {
@@ -228,6 +336,9 @@ public final class FakeLocks extends AbstractLocks implements Locks {
           () -> {
             key.value = value;
             key.isValid = true;
+            hasTermValue = request.isLeader() && !keepsValues && value.length > 0;
+            hasSetValue = true;
+            key.updateListings();
           });
     }
 
@@ -247,6 +358,12 @@ public final class FakeLocks extends AbstractLocks implements Locks {
       synchronized (keys) {
         if (key.holders.remove(this)) {
           expiry.cancel(false);
+          if (hasTermValue) {
+            key.value = new byte[0];
+          }
+          if (hasTermValue || isMarkDue()) {
+            key.isValid = false;
+          }
           key.update();
         }
       }
@@ -255,6 +372,7 @@ public final class FakeLocks extends AbstractLocks implements Locks {
 
     private void expire(long count) {
       if (count == ttlCount) {
+        noteFailedWork();
         lose("its TTL expired");
       }
     }

@@ -2,38 +2,29 @@ package io.github.lockfs;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
-import java.io.FileInputStream;
-import java.io.FileNotFoundException;
+import java.io.EOFException;
 import java.io.IOException;
-import java.io.InputStream;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Executor;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 
 /**
- * The one file on which a daemon reports its lease, and what becomes of this JVM's requests on a
- * mount. See "Feeds" in the manual's protocol.md.
- *
- * <p>A feed also keeps its members' files from the garbage collector, which would close them. It
- * owns the threads for their calls, so that a frozen daemon delays only its own locks.
+ * Reads a channel's answers, passes them on to their requests, and watches the host's lease. See
+ * "Feeds" and "Watch the lease" in the manual's protocol.md.
  */
 final class Feed {
   /** How long a leader has to stop. */
   static final Duration LEADER_GRACE = Duration.ofSeconds(2);
-
-  /** An unused feed is closed, because it keeps the mount busy. */
-  private static final Duration MAX_IDLE_TIME = Duration.ofSeconds(1);
 
   /** A daemon that is running reports four times as often. */
   private static final Duration MAX_REPORT_DELAY = Duration.ofSeconds(1);
@@ -42,104 +33,69 @@ final class Feed {
   private static final int MAX_READS_WITHOUT_NEWS = 10;
   private static final Duration MIN_IDLE_READ_TIME = Duration.ofMillis(20);
 
-  private static final int BUFFER_SIZE = 16 * 1024;
   private static final String LEASE_IS_ENDING = "this host's lease is about to expire";
   private static final String DRAINING = "the daemon is shutting down";
 
-  /** The feed for new requests, by the device number of its mount. */
-  private static final Map<Object, Feed> CURRENT = new ConcurrentHashMap<>();
+  private static final AtomicLong LAST_TAG = new AtomicLong();
 
-  final long id = ThreadLocalRandom.current().nextLong(1, Long.MAX_VALUE);
+  /** Has each request from its first line until the answer to its release, by tag. */
+  private final Map<Long, ChannelLock> locks = new ConcurrentHashMap<>();
 
-  /** One thread keeps the order of requests. Listings show its name as the holder's command. */
-  final ThreadPoolExecutor opens = Threads.newPool("java-lockfs", 1);
+  private final Set<ChannelLock> leaders = ConcurrentHashMap.newKeySet();
 
-  // Calls that can block for different reasons have different threads.
-  final Executor closes = Threads.newPool("lockfs-close", 1);
-  final Executor renewals = Threads.newPool("lockfs-renew", 1);
-  final Executor values = Threads.newPool("lockfs-value", 32);
+  /** Wakes the reader of each {@link ChangeStream}, by tag. */
+  private final Map<Long, Wakeup> streams = new ConcurrentHashMap<>();
 
-  private final Object device;
-  private final Map<Long, LockFile> members = new ConcurrentHashMap<>();
-  private final ExitHook exitHook =
-      new ExitHook(() -> members.values().forEach(LockFile::prepareForExit));
+  /** Those that were held when the channel ended. */
+  private final Queue<ChannelLock> lostHolders = new ConcurrentLinkedQueue<>();
+
   private final Deadline leaseEnd = new Deadline(this::noteSilence);
 
   /** No successor waits for a leader whose lease has expired, so leaders are told earlier. */
   private final Deadline leadersEnd = new Deadline(() -> deposeLeaders(LEASE_IS_ENDING));
 
-  /** Delivers grants, and what must not overtake them. Only the reader uses it. */
-  private final List<Runnable> deliveries = new ArrayList<>();
-
   /** Completes with whether the daemon is draining, once the next read to start has returned. */
   private volatile CompletableFuture<Boolean> nextReport = new CompletableFuture<>();
 
   private volatile boolean isDraining;
+  private volatile long lastUse = System.nanoTime();
 
-  // The monitor guards these.
-  private long lastTag;
-  private long lastUse = System.nanoTime();
-  private boolean hasEnded;
+  // Only the reader thread uses these.
+  private final List<ChannelLock> undeliveredGrants = new ArrayList<>();
+  private int readsWithoutNews;
 
-  private Feed(Object device) {
-    this.device = device;
+  static long newTag() {
+    return LAST_TAG.incrementAndGet();
   }
 
-  /** Returns the feed of a directory's mount. It blocks, and opens one if there is none. */
-  static Feed of(Path directory) throws IOException {
-    Object device = Files.getAttribute(directory, "unix:dev");
-    Feed current = CURRENT.get(device);
-    if (current != null) {
-      return current;
-    }
-    Feed feed = new Feed(device);
-    FileChannel file = FileChannel.open(directory.resolve(".lock@events,feed=" + feed.id));
-    boolean isReading = false;
-    try {
-      feed.learnBusyText(directory);
-      feed.exitHook.add();
-      current = CURRENT.putIfAbsent(device, feed);
-      if (current != null) {
-        return current;
-      }
-      feed.opens.allowCoreThreadTimeOut(false); // The daemon finds a lock's process by its opener.
-      Threads.named("lockfs-feed").newThread(() -> feed.run(file)).start();
-      isReading = true;
-      return feed;
-    } finally {
-      if (!isReading) {
-        feed.end(Errno.ENXIO.exception());
-        file.close();
-      }
+  void addStream(long tag, Wakeup reader) {
+    streams.put(tag, reader);
+  }
+
+  void removeStream(long tag) {
+    streams.remove(tag);
+  }
+
+  void join(ChannelLock lock) {
+    locks.put(lock.tag, lock);
+    if (lock.request.isLeader()) {
+      leaders.add(lock);
     }
   }
 
-  /** Returns the tag for a new request, or 0 if the feed has ended. */
-  synchronized long join(LockFile member) {
-    if (hasEnded) {
-      return 0;
-    }
-    lastTag++;
-    members.put(lastTag, member);
-    return lastTag;
+  /** Returns false if the request has left already. */
+  boolean leave(ChannelLock lock) {
+    noteUse();
+    leaders.remove(lock);
+    return locks.remove(lock.tag) != null;
   }
 
-  synchronized void leave(long tag) {
-    members.remove(tag);
+  void noteUse() {
     lastUse = System.nanoTime();
   }
 
-  boolean isCurrent() {
-    return CURRENT.get(device) == this;
-  }
-
-  /** Makes later requests open a new feed. This one keeps serving its members. */
-  void retire() {
-    CURRENT.remove(device, this);
-  }
-
-  boolean isJvmExiting() {
-    return exitHook.isExiting();
+  boolean isUnusedFor(Duration time) {
+    return locks.isEmpty() && System.nanoTime() - lastUse > time.toNanos();
   }
 
   /** If this is false, the host may have a lease that was not reported yet. */
@@ -158,104 +114,90 @@ final class Feed {
     return Threads.within(MAX_REPORT_DELAY, nextReport, null);
   }
 
-  /**
-   * Reads an empty stream to learn the text of EAGAIN, with which the open of a try-lock can fail.
-   * That is no outage, so it must be recognized even if the C library's catalogs cannot be found.
-   */
-  private void learnBusyText(Path directory) {
-    Path stream = directory.resolve(".lock@events,feed=" + id + ",tag=" + Long.MAX_VALUE);
-    try (InputStream in = new FileInputStream(stream.toFile())) {
-      in.read(new byte[BUFFER_SIZE]); // A FileChannel would return 0.
-    } catch (FileNotFoundException e) {
-      return; // The open has failed, and so will the request, with a better explanation.
-    } catch (IOException e) {
-      if (Errno.of(e) == Errno.OTHER) {
-        Translations.learn(Errno.EAGAIN, Errno.textOf(e));
-      }
+  /** Waits for the daemon's next report, and handles it. */
+  void readReport(FileChannel file, byte[] buffer) throws IOException {
+    CompletableFuture<Boolean> report = nextReport;
+    nextReport = new CompletableFuture<>();
+    long askedAt = System.nanoTime();
+    int length = file.read(ByteBuffer.wrap(buffer));
+    if (length <= 0) {
+      throw new EOFException();
+    }
+    List<Line> lines = Line.parseAll(buffer, length);
+    receive(lines, askedAt);
+    report.complete(isDraining);
+
+    readsWithoutNews = lines.size() > 1 ? 0 : readsWithoutNews + 1;
+    if (readsWithoutNews > MAX_READS_WITHOUT_NEWS) {
+      LockSupport.parkNanos(askedAt + MIN_IDLE_READ_TIME.toNanos() - System.nanoTime());
     }
   }
 
-  private void run(FileChannel file) {
-    Throwable failure = Errno.ENOTCONN.exception();
-    try (file) {
-      readReports(file);
-    } catch (IOException e) {
-      failure.addSuppressed(e);
-    } catch (RuntimeException | Error e) {
-      failure = e;
-    } finally {
-      end(failure);
-    }
+  /** Passes a lock on to its caller once the lease is valid. It is for the reader thread. */
+  void queueGrant(ChannelLock lock) {
+    undeliveredGrants.add(lock);
   }
 
-  private void readReports(FileChannel file) throws IOException {
-    byte[] buffer = new byte[BUFFER_SIZE];
-    int readsWithoutNews = 0;
-    while (!endIfUnused()) {
-      CompletableFuture<Boolean> report = nextReport;
-      nextReport = new CompletableFuture<>();
-      long askedAt = System.nanoTime();
-      int length = file.read(ByteBuffer.wrap(buffer));
-      if (length <= 0) {
-        return;
+  /** Fails all requests, and reports all locks as lost. */
+  void end(Throwable cause) {
+    leaseEnd.stop();
+    leadersEnd.stop();
+    isDraining = true; // To a request that was refused, the daemon has finished its drain.
+    nextReport.complete(true);
+    Throwable failure = cause instanceof IOException ? Errno.ENOTCONN.exception() : cause;
+    for (ChannelLock lock : locks.values()) {
+      if (lock.isInUse()) {
+        lostHolders.add(lock);
       }
-      List<Line> lines = Line.parseAll(buffer, length);
-      receive(lines, askedAt);
-      report.complete(isDraining);
+      lock.receiveChannelEnd(failure);
+    }
+    streams.values().forEach(Wakeup::signal);
+  }
 
-      readsWithoutNews = lines.size() > 1 ? 0 : readsWithoutNews + 1;
-      if (readsWithoutNews > MAX_READS_WITHOUT_NEWS) {
-        LockSupport.parkNanos(askedAt + MIN_IDLE_READ_TIME.toNanos() - System.nanoTime());
-      }
+  /** Blocks until the holders that {@link #end} has told of their loss have stopped. */
+  void awaitLostHolders() {
+    while (!lostHolders.isEmpty()) {
+      lostHolders.remove().holderStopped.join();
     }
   }
 
   private void receive(List<Line> lines, long askedAt) {
     for (Line line : lines) {
-      LockFile member = members.get(line.number("tag"));
+      long tag = line.number("tag");
+      ChannelLock lock = locks.get(tag);
+      Wakeup streamReader = streams.get(tag);
       if (line.kind().equals("lease")) {
         noteLease(line, askedAt);
-      } else if (member != null) {
-        passOn(member, line);
+      } else if (lock != null) {
+        lock.receive(line);
+      } else if (streamReader != null) {
+        streamReader.signal();
       }
     }
     // If the JVM or the daemon was paused, a grant may be out of date. A later report then brings
     // either its loss or a valid lease.
     if (hasLease()) {
-      deliveries.forEach(Runnable::run);
-      deliveries.clear();
+      undeliveredGrants.forEach(this::deliverGrant);
+      undeliveredGrants.clear();
     }
     if (isDraining) {
       deposeLeaders(DRAINING);
     }
   }
 
-  private void passOn(LockFile member, Line line) {
-    switch (line.kind()) {
-      case "granted" -> deliveries.add(() -> deliverGrant(member, line));
-      case "converted" -> deliveries.add(() -> member.receiveConversion(line));
-      case "blocking" -> deliveries.add(member::noteWanted);
-      case "failed" -> member.receiveFailure(Errno.exception(line.number("errno")));
-      case "lost" -> member.receiveLoss(line.text("reason"));
-      default -> {
-        // A newer daemon may have more kinds.
-      }
+  private void deliverGrant(ChannelLock lock) {
+    if (!lock.leaveQueue()) {
+      return;
     }
-  }
-
-  private void deliverGrant(LockFile member, Line line) {
-    if (!member.leaveQueue()) {
-      return; // Lines can repeat.
-    }
-    // A deadline that expired a moment ago has taken this member for a waiter.
+    // A deadline that expired a moment ago has taken this lock for a waiter.
     if (leaseEnd.hasPassed()) {
-      member.receiveSilence();
+      lock.receiveSilence();
     } else if (leadersEnd.hasPassed()) {
-      member.deposeIfLeader(LEASE_IS_ENDING);
+      lock.deposeIfLeader(LEASE_IS_ENDING);
     } else if (isDraining) {
-      member.deposeIfLeader(DRAINING);
+      lock.deposeIfLeader(DRAINING);
     }
-    member.receiveGrant(line);
+    lock.granted.complete(null);
   }
 
   /** The shares of the session TTL are those of the Go package fs/lease. */
@@ -272,32 +214,10 @@ final class Feed {
   }
 
   private void noteSilence() {
-    members.values().forEach(LockFile::receiveSilence);
+    locks.values().forEach(ChannelLock::receiveSilence);
   }
 
   private void deposeLeaders(String reason) {
-    members.values().forEach(member -> member.deposeIfLeader(reason));
-  }
-
-  private synchronized boolean endIfUnused() {
-    hasEnded = members.isEmpty() && System.nanoTime() - lastUse > MAX_IDLE_TIME.toNanos();
-    if (hasEnded) {
-      retire();
-    }
-    return hasEnded;
-  }
-
-  private void end(Throwable failure) {
-    synchronized (this) {
-      hasEnded = true;
-    }
-    retire();
-    exitHook.remove();
-    leaseEnd.stop();
-    leadersEnd.stop();
-    opens.allowCoreThreadTimeOut(true);
-    isDraining = true; // To a request that was refused, the daemon has finished its drain.
-    nextReport.complete(true);
-    members.values().forEach(member -> member.receiveFeedEnd(failure));
+    leaders.forEach(leader -> leader.deposeIfLeader(reason));
   }
 }

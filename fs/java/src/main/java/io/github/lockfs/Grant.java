@@ -4,7 +4,6 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.Supplier;
 
 /** The rules of a {@link HeldLock}, which are the same on a mount and in the stand-in. */
 abstract class Grant implements HeldLock {
@@ -22,6 +21,7 @@ abstract class Grant implements HeldLock {
   private volatile long token;
   private volatile byte[] value = new byte[0];
   private volatile boolean isValid;
+  private volatile boolean hasFailedWork;
 
   /** Allows one call at a time. A monitor would pin a virtual thread before Java 24. */
   private final ReentrantLock turn = new ReentrantLock();
@@ -42,7 +42,10 @@ abstract class Grant implements HeldLock {
   /** Starts a renewal, under the same rule. */
   abstract CompletableFuture<Void> restartTtl(Duration ttl);
 
-  /** Starts the release. Its future never fails, and completes after any loss has been noted. */
+  /**
+   * Starts the release, which marks the value if {@link #isMarkDue}. Its future never fails, and
+   * completes after any loss has been noted.
+   */
   abstract CompletableFuture<Void> release();
 
   @Override
@@ -142,22 +145,19 @@ abstract class Grant implements HeldLock {
     }
   }
 
-  /** Makes a call of the package's own between those of the holder, unless the lock has ended. */
-  final void callIfHeld(Supplier<CompletableFuture<Void>> call) {
-    turn.lock();
-    try {
-      if (!isClosed && !loss.isDone()) {
-        awaitCall(call.get());
-      }
-    } finally {
-      turn.unlock();
-    }
-  }
-
   final void noteGrant(long newToken, byte[] newValue, boolean newIsValid) {
     token = request.options().isShared() ? 0 : newToken; // The daemon also has one for a reader.
     value = newValue;
     isValid = newIsValid;
+  }
+
+  /** Makes the coming release an abnormal end. */
+  final void noteFailedWork() {
+    hasFailedWork = true;
+  }
+
+  final boolean isMarkDue() {
+    return hasFailedWork && request.marksOnError();
   }
 
   final void noteWanted() {

@@ -28,10 +28,10 @@ public interface HeldLock extends AutoCloseable {
   byte[] value();
 
   /**
-   * Tells whether the value is valid. It is not if an earlier exclusive holder was killed or
-   * revoked, its host stopped, or its JVM exited before it closed the lock, so that its work may be
-   * half done. Setting a value clears that mark, which outlasts the key's waiters only with {@link
-   * Locks#keepingValues}.
+   * Tells whether the value is valid. It is not if an earlier exclusive holder may have left its
+   * work half done: its block threw an exception, it lost its lock, or its process ended first.
+   * Only setting a value clears that mark. A key without a value has no history, so it starts out
+   * invalid, except with {@link Locks#keepingValues}.
    *
    * @return false if the value is marked invalid
    */
@@ -71,8 +71,8 @@ public interface HeldLock extends AutoCloseable {
   boolean isLost();
 
   /**
-   * Returns a stage that completes once {@link #isLost} is true. It does so on a pool thread, where
-   * your code may block. It never completes if the lock is closed without a loss.
+   * Returns a stage that completes once {@link #isLost} is true. Each of its listeners runs on a
+   * pool thread of its own, and may block. It never completes if the lock is closed without a loss.
    *
    * @return the stage
    */
@@ -80,8 +80,8 @@ public interface HeldLock extends AutoCloseable {
 
   /**
    * Returns a stage that completes once the lock blocks a request from any host, the daemon starts
-   * to shut down, or the lock is lost. A try-lock does not count. The stage completes on a pool
-   * thread, where your code may block.
+   * to shut down, or the lock is lost. A try-lock does not count. Each listener runs on a pool
+   * thread of its own, and may block.
    *
    * @return the stage
    */
@@ -90,6 +90,9 @@ public interface HeldLock extends AutoCloseable {
   /**
    * Releases the lock. It waits for a frozen daemon for about one session TTL at most. Further
    * calls do nothing.
+   *
+   * <p>This counts as a normal end, even in a try-with-resources statement whose body has thrown an
+   * exception. To have that mark the value invalid, use {@code Locks.withLock}.
    *
    * @throws LockLostException if the lock was lost, so that it may not have protected the work
    */

@@ -2,6 +2,7 @@ package io.github.lockfs;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.net.URLDecoder;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.util.HexFormat;
@@ -33,6 +34,16 @@ final class Keys {
       return name.toString();
     }
     return name.substring(0, HASHED_PREFIX_LENGTH) + "~" + sha256(bytes);
+  }
+
+  /** Returns the key of a file, or else its name if that is truncated, or no key maps to it. */
+  static String ofFile(String name) {
+    try {
+      String key = URLDecoder.decode(name, UTF_8);
+      return name(key).equals(name) ? key : name;
+    } catch (IllegalArgumentException e) {
+      return name; // It has a "%" that starts no escape.
+    }
   }
 
   private static boolean isPlain(byte b) {

@@ -2,7 +2,9 @@ package io.github.lockfs;
 
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.Lock;
 
@@ -19,17 +21,17 @@ import java.util.concurrent.locks.Lock;
  *
  * <ul>
  *   <li>{@link NotMountedException} or {@link DisconnectedException}, as while the daemon restarts
- *   <li>{@link UnsupportedDaemonException}, if the daemon is older than version 0.11
+ *   <li>{@link UnsupportedDaemonException}, if the cluster has not been upgraded to 0.13
  *   <li>{@link LockException} itself, as for a directory that this user cannot write
  *   <li>{@link IllegalArgumentException}, if {@link #keyName} refuses the key
  * </ul>
  */
 public interface Locks {
   /**
-   * Returns the locks of an ephemeral directory, where a key's file and value are deleted with its
-   * last lock. This method does not access the file system.
+   * Returns the locks of a directory. A key has a file there for as long as it has a lock or a
+   * value, and a leader's value ends with its term. This method does not access the file system.
    *
-   * @param directory a directory on a lockfs mount, which is used only for these keys
+   * @param directory a directory on a lockfs mount
    * @return the directory's locks
    */
   static Locks in(Path directory) {
@@ -37,8 +39,9 @@ public interface Locks {
   }
 
   /**
-   * Returns the locks of a directory whose keys keep their values. All programs must use a
-   * directory in the same way. This method does not access the file system.
+   * Is like {@link #in}, but a key's file stays even without a value, a new key is {@linkplain
+   * HeldLock#isValid valid}, and a leader's value outlasts its term. Programs can use one directory
+   * in both ways.
    *
    * @param directory a directory on a lockfs mount
    * @return the directory's locks
@@ -58,6 +61,39 @@ public interface Locks {
   static String keyName(String key) {
     return Keys.name(key);
   }
+
+  /**
+   * Runs a block under an exclusive lock; see {@link #withLock(String, Options, Block)}.
+   *
+   * @param <T> the type of the block's result
+   * @param <E> the checked exception of the block
+   * @param key the key to lock
+   * @param timeout how long to wait; see {@link Options#withTimeout}
+   * @param block what to do under the lock
+   * @return the block's result
+   * @throws E if the block throws it
+   * @throws InterruptedException if the wait is interrupted, or the block throws it
+   */
+  <T, E extends Exception> T withLock(String key, Duration timeout, Block<T, E> block)
+      throws E, InterruptedException;
+
+  /**
+   * Waits for a lock as {@link #lock(String, Options)} does, runs a block on this thread, and
+   * releases the lock. If the block throws anything, the key's value is marked {@linkplain
+   * HeldLock#isValid invalid}, so that the next holder knows that the work may be half done.
+   *
+   * @param <T> the type of the block's result
+   * @param <E> the checked exception of the block
+   * @param key the key to lock
+   * @param options the request's timeout, mode and TTL
+   * @param block what to do under the lock
+   * @return the block's result
+   * @throws E if the block throws it; a loss is then among its suppressed exceptions
+   * @throws InterruptedException if the wait is interrupted, or the block throws it
+   * @throws LockLostException if the block has returned, but the lock was lost
+   */
+  <T, E extends Exception> T withLock(String key, Options options, Block<T, E> block)
+      throws E, InterruptedException;
 
   /**
    * Waits for an exclusive lock.
@@ -98,9 +134,13 @@ public interface Locks {
    * Requests a lock without blocking. The future fails with the exceptions of {@link #lock(String,
    * Options)}. It is completed on a pool thread, where your code may block.
    *
-   * <p>Canceling this future, or completing it as {@code orTimeout} does, withdraws the request. If
-   * {@code cancel} returns false, it came too late, and you must close the lock. Canceling a
-   * dependent stage has no effect on the request.
+   * <p>Canceling this future or any stage that is derived from it, or completing one as {@code
+   * orTimeout} does, withdraws the request. If the lock has been granted by then, the actions of
+   * all those stages still run, so the one that closes the lock is not skipped. If {@code cancel}
+   * on this future itself returns false, it came too late, and you must close the lock.
+   *
+   * <p>A stage of another future, such as one whose {@code thenCompose} returns this one, cannot
+   * reach the request. So attach the action that closes the lock before you pass this future on.
    *
    * @param key the key to lock
    * @param options the request's timeout, mode and TTL
@@ -112,9 +152,12 @@ public interface Locks {
    * Returns a view of a key as a reentrant, exclusive lock that belongs to its thread. All views of
    * one key and directory share a thread's hold count.
    *
-   * <p>That interface has no fencing token, and no notice of a loss. If the lock was lost, the last
-   * {@code unlock} throws {@link LockLostException}, and so does an attempt to reenter it. {@code
-   * newCondition} is not supported.
+   * <p>If the lock is lost, its thread is interrupted, and an attempt to reenter throws {@link
+   * LockLostException}. So does the last {@code unlock}, which also clears that interrupt.
+   *
+   * <p>{@code tryLock} takes a free key however short its time is. For that, it waits up to 2
+   * seconds for the cluster's answer. The interface has no fencing token, and {@code newCondition}
+   * is not supported.
    *
    * @param key the key to lock
    * @return the view, which is not locked yet
@@ -123,7 +166,7 @@ public interface Locks {
 
   /**
    * Waits to become the leader for a key, and runs the work for as long as this process leads. The
-   * campaign continues through outages and daemon restarts.
+   * campaign continues through outages, daemon restarts, and a lack of descriptors or memory.
    *
    * <p>Each term runs on a new thread, while the caller waits. If the lock is lost or about to be,
    * or the daemon starts to shut down, that thread is interrupted, and {@link HeldLock#isLost}
@@ -132,6 +175,9 @@ public interface Locks {
    *
    * <p>This method ends when the work ends while it still leads. To end it sooner, interrupt the
    * thread that called it. The work is then told as for a loss, but keeps the lock until it ends.
+   *
+   * <p>A value that the leader sets is erased when its term ends, unless the locks are from {@link
+   * #keepingValues}. Work that throws or loses its lock marks the value invalid.
    *
    * @param <E> the checked exception of the work
    * @param key the election's key
@@ -155,4 +201,109 @@ public interface Locks {
    */
   <E extends Exception> void lead(String key, Duration ttl, Work<E> work)
       throws E, InterruptedException;
+
+  /**
+   * Is like {@link #lead(String, Duration, Work)}, but takes the TTL, if any, from options that can
+   * also turn off {@link Options#withInvalidateOnError}.
+   *
+   * @param <E> the checked exception of the work
+   * @param key the election's key
+   * @param options the options of each term
+   * @param work what the leader does
+   * @throws E if the work throws it while it still leads
+   * @throws InterruptedException if the calling thread is interrupted; the work has ended by then
+   * @throws IllegalArgumentException if the options have a timeout, or are for a shared lock
+   */
+  <E extends Exception> void lead(String key, Options options, Work<E> work)
+      throws E, InterruptedException;
+
+  /**
+   * Follows a key's value, which is an empty array while there is none. Like the other calls that
+   * return a follower, this one does not block, and takes no lock.
+   *
+   * @param key the key to follow
+   * @return the follower, which the caller must close
+   */
+  Follower<byte[]> watch(String key);
+
+  /**
+   * Follows a key's leader, which is the holder of its exclusive lock. The follower returns an
+   * empty Optional if nobody leads, or if this host cannot tell. A leader's value is empty until it
+   * has set one, so you never get its predecessor's address. Changes arrive with a delay, so
+   * protect other systems from a former leader with its fencing token.
+   *
+   * @param key the election's key
+   * @return the follower, which the caller must close
+   */
+  Follower<Holder> observe(String key);
+
+  /**
+   * Follows all values in the directory that are not empty. Each state is an unmodifiable map by
+   * key, in no particular order, and never shows half of a {@code lockfs commit}.
+   *
+   * <p>It omits subdirectories, and the files that this user may not read. A file that no key maps
+   * to is listed under its file name, unless a key has that spelling too. So is a key that {@link
+   * #keyName} truncates.
+   *
+   * @return the follower, which the caller must close
+   */
+  Follower<Map<String, byte[]>> watchAll();
+
+  /**
+   * Is like {@link #watchAll}, but follows the directory's {@linkplain #register members}. The
+   * holder of an exclusive lock also counts as a member once it has set its value.
+   *
+   * @return the follower, which the caller must close
+   */
+  Follower<Map<String, Holder>> observeAll();
+
+  /**
+   * Lists a key as a member of the directory, with a value such as its address, until the
+   * registration is closed or the JVM exits. The TTL is 10 seconds.
+   *
+   * <p>This method returns immediately, and registers in the background once the daemon is up and
+   * the name is free. Until then, it logs each new reason as a warning, and keeps trying. The
+   * member stays listed through a restart of its daemon of up to a minute. It excludes locks on its
+   * own key, but not on its directory.
+   *
+   * @param key the member's name
+   * @param value what its followers get, from 1 byte to 64 KiB
+   * @return the registration, which the caller must close
+   * @throws IllegalArgumentException if the key or the value's size is invalid
+   */
+  Registration register(String key, byte[] value);
+
+  /**
+   * Is like {@link #register(String, byte[])}, with another TTL.
+   *
+   * @param key the member's name
+   * @param value what its followers get, from 1 byte to 64 KiB
+   * @param ttl how long the member stays listed if this process is stopped
+   * @return the registration, which the caller must close
+   */
+  Registration register(String key, byte[] value, Duration ttl);
+
+  /**
+   * Is like {@link #register(String, byte[], Duration, Callable)}, with a TTL of 10 seconds.
+   *
+   * @param key the member's name
+   * @param value what its followers get, from 1 byte to 64 KiB
+   * @param check tells whether the member is healthy
+   * @return the registration, which the caller must close
+   */
+  Registration register(String key, byte[] value, Callable<Boolean> check);
+
+  /**
+   * Is like {@link #register(String, byte[])}, but lists the member only while a check returns
+   * true. The check runs on a pool thread, four times per TTL, and at least once a second while it
+   * fails. An exception counts as a failure. So does a call that takes longer than the TTL, which
+   * is then interrupted. The next call starts only once that one has returned.
+   *
+   * @param key the member's name
+   * @param value what its followers get, from 1 byte to 64 KiB
+   * @param ttl how long the member stays listed if this process is stopped or the check hangs
+   * @param check tells whether the member is healthy
+   * @return the registration, which the caller must close
+   */
+  Registration register(String key, byte[] value, Duration ttl, Callable<Boolean> check);
 }

@@ -3,16 +3,12 @@ package io.github.lockfs;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /** A request on a mount. It decides which failures get another attempt. Nothing here blocks. */
 final class MountedAcquisition extends Acquisition {
-  /** The daemon answers a try-lock within 5 s even in a partition, but not if it is frozen. */
-  private static final Duration MAX_TRY_LOCK_TIME = Duration.ofSeconds(15);
-
   /** The daemon enforces a timeout itself. This is how long we wait for it to say so. */
   private static final Duration MAX_TIMEOUT_DELAY = Duration.ofMillis(150);
 
@@ -20,21 +16,21 @@ final class MountedAcquisition extends Acquisition {
   private static final int MAX_SURPRISES = 3;
 
   private final Directory directory;
-  private final Path path;
+  private final String path;
   private final Request request;
   private final boolean isTryLock;
   private final long startedAt = System.nanoTime();
   private final AtomicInteger surprises = new AtomicInteger();
   private final Admission.Ticket ticket;
 
-  // The monitor guards these.
-  private boolean isSettled;
-  private LockFile file;
+  // These change only under the monitor.
+  private volatile boolean isSettled;
+  private volatile ChannelLock lock;
   private Future<?> timer;
 
   private MountedAcquisition(Directory directory, Request request) {
     this.directory = directory;
-    this.path = directory.path().resolve(request.name());
+    this.path = directory.path() + "/" + request.name();
     this.request = request;
     this.isTryLock = request.options().isTryLock();
     this.ticket = new Admission.Ticket(request.options(), this::attempt);
@@ -47,30 +43,32 @@ final class MountedAcquisition extends Acquisition {
     } else {
       Admission.enter(acquisition.path, acquisition.ticket);
     }
-    if (request.options().timeout().isPresent()) {
-      acquisition.startTimer();
-    }
     return acquisition;
   }
 
   @Override
   CompletableFuture<Void> withdraw() {
     settle();
-    LockFile latest;
-    synchronized (this) {
-      latest = file;
-    }
+    ChannelLock latest = lock; // It cannot change any more.
     return latest == null ? CompletableFuture.completedFuture(null) : latest.release();
   }
 
-  private synchronized void startTimer() {
-    if (isSettled) {
+  @Override
+  long nanosUntilOverdue() {
+    Duration limit = isTryLock ? request.maxAnswerTime() : request.options().timeout().orElse(null);
+    return limit == null ? Waits.FOREVER : limit.toNanos() - (System.nanoTime() - startedAt);
+  }
+
+  @Override
+  synchronized void startTimer() {
+    if (isSettled || request.options().timeout().isEmpty()) {
       return;
     }
+    Duration timeLeft = Duration.ofNanos(Math.max(nanosUntilOverdue(), 0));
     if (isTryLock) {
-      timer = Threads.schedule(MAX_TRY_LOCK_TIME, this::giveUpOnDaemon);
+      timer = Threads.schedule(timeLeft, this::giveUpOnDaemon);
     } else {
-      timer = Threads.schedule(timeLeft().orElseThrow().plus(MAX_TIMEOUT_DELAY), this::timeOut);
+      timer = Threads.schedule(timeLeft.plus(MAX_TIMEOUT_DELAY), this::timeOut);
     }
   }
 
@@ -91,32 +89,34 @@ final class MountedAcquisition extends Acquisition {
     return true;
   }
 
-  private synchronized boolean isSettled() {
-    return isSettled;
-  }
-
   private void attempt() {
-    if (!isSettled()) {
-      Preparation.whenDone(directory, this::open);
+    if (!isSettled) {
+      Preparation.whenDone(directory, this::send);
     }
   }
 
-  private void open(Preparation preparation) {
+  private void send(Preparation preparation) {
     if (preparation.failure() != null) {
       handleDirectoryFailure(preparation);
       return;
     }
-    long openedAt = System.nanoTime();
-    LockFile attempt = new LockFile(preparation.feed(), path, request);
-    CompletableFuture<Void> granted;
+    long sentAt = System.nanoTime();
+    ChannelLock attempt;
+    boolean isSent;
     synchronized (this) {
       if (isSettled) {
         return;
       }
-      file = attempt;
-      granted = attempt.lock(this::timeLeft);
+      attempt = new ChannelLock(preparation.attachment(), path, request);
+      long waitNanos = isTryLock ? 0 : Math.max(nanosUntilOverdue(), 1);
+      isSent = attempt.send(directory.lifetimeOption(request), waitNanos);
+      lock = isSent ? attempt : null;
     }
-    granted.whenComplete(
+    if (!isSent) {
+      prepareAgain(preparation, Errno.ENXIO.exception());
+      return;
+    }
+    attempt.granted.whenComplete(
         (nothing, failure) -> {
           if (failure == null) {
             if (settle()) {
@@ -125,25 +125,17 @@ final class MountedAcquisition extends Acquisition {
             return;
           }
           attempt.release();
-          if (attempt.wasReportedLost() && hasOutlivedTtl(openedAt, failure, preparation.feed())) {
+          Feed feed = preparation.channel().feed;
+          if (attempt.wasReportedLost() && hasOutlivedTtl(sentAt, failure, feed)) {
             fail(new LockLostException(path + ": the TTL was too short; pass a longer one"));
-          } else if (!isSettled()) {
+          } else if (!isSettled) {
             handleFailure(preparation, failure);
           }
         });
   }
 
-  private Optional<Duration> timeLeft() {
-    if (isTryLock) {
-      return Optional.of(Duration.ZERO);
-    }
-    long elapsed = System.nanoTime() - startedAt;
-    Optional<Duration> timeout = request.options().timeout();
-    return timeout.map(limit -> Duration.ofNanos(Math.max(limit.toNanos() - elapsed, 1)));
-  }
-
-  private boolean hasOutlivedTtl(long openedAt, Throwable failure, Feed feed) {
-    Duration age = Duration.ofNanos(System.nanoTime() - openedAt);
+  private boolean hasOutlivedTtl(long sentAt, Throwable failure, Feed feed) {
+    Duration age = Duration.ofNanos(System.nanoTime() - sentAt);
     boolean mayHaveExpired = request.options().ttl().filter(t -> age.compareTo(t) >= 0).isPresent();
     return mayHaveExpired && Errno.of(failure) == Errno.EIO && feed.hasLease();
   }
@@ -151,11 +143,12 @@ final class MountedAcquisition extends Acquisition {
   private void handleDirectoryFailure(Preparation preparation) {
     Throwable failure = preparation.failure();
     Errno errno = Errno.of(failure);
+    Channel channel = preparation.channel();
     if (errno == Errno.EIO && !isTryLock) {
       Threads.schedule(Threads.OUTAGE_PAUSE, this::attempt);
-    } else if (errno == Errno.ENOLCK && preparation.feed() != null) {
-      explainRefusal(preparation.feed(), failure);
-    } else if (errno == Errno.ESTALE && mayRetry()) {
+    } else if (errno == Errno.ENOLCK && channel != null) {
+      explainRefusal(channel, failure);
+    } else if ((errno == Errno.ESTALE || errno == Errno.ENXIO) && mayRetry()) {
       attempt();
     } else {
       fail(Failures.ofDirectory(directory.path().toString(), failure));
@@ -163,11 +156,11 @@ final class MountedAcquisition extends Acquisition {
   }
 
   private void handleFailure(Preparation preparation, Throwable failure) {
-    Feed feed = preparation.feed();
+    Channel channel = preparation.channel();
     switch (Errno.of(failure)) {
       case ETIMEDOUT -> timeOut();
-      case EAGAIN -> refuseTryLock(feed, failure);
-      case ENOLCK -> explainRefusal(feed, failure);
+      case EAGAIN -> refuseTryLock(channel, failure);
+      case ENOLCK -> explainRefusal(channel, failure);
       case ESTALE -> {
         // Another holder has come and gone, and its release has deleted the file.
         if (!isTryLock || mayRetry()) {
@@ -183,17 +176,13 @@ final class MountedAcquisition extends Acquisition {
           Threads.schedule(Threads.OUTAGE_PAUSE, this::attempt); // A request outlasts a partition.
         }
       }
-      case ENXIO -> {
-        feed.retire(); // The daemon does not know this feed.
-        prepareAgain(preparation, failure);
-      }
-      case EACCES -> explainDenial(feed, failure);
-      case ENOENT, EINVAL -> prepareAgain(preparation, failure);
+      case EACCES -> explainDenial(channel, failure);
+      case ENOENT, EINVAL, ENXIO -> prepareAgain(preparation, failure);
       default -> failWith(failure);
     }
   }
 
-  /** The mount or the directory is gone, or another daemon serves it. */
+  /** The mount or the directory is gone or has changed, or the channel has let go of it. */
   private void prepareAgain(Preparation preparation, Throwable failure) {
     preparation.forget();
     if (mayRetry()) {
@@ -208,8 +197,8 @@ final class MountedAcquisition extends Acquisition {
   }
 
   /** A try-lock is also refused for lack of a lease. */
-  private void refuseTryLock(Feed feed, Throwable refusal) {
-    if (feed.hasLease()) {
+  private void refuseTryLock(Channel channel, Throwable refusal) {
+    if (channel.feed.hasLease()) {
       failWith(refusal);
       return;
     }
@@ -218,20 +207,22 @@ final class MountedAcquisition extends Acquisition {
           directory.checkLease();
           return refusal;
         };
-    Threads.call(feed.values, check).exceptionally(outage -> outage).thenAccept(this::failWith);
+    Threads.call(channel.inquiries, check)
+        .exceptionally(outage -> outage)
+        .thenAccept(this::failWith);
   }
 
-  private void explainDenial(Feed feed, Throwable denial) {
-    Threads.FileCall<Throwable> explain = () -> Refusals.explain(path, Errno.EACCES.exception());
-    Threads.call(feed.values, explain).exceptionally(e -> denial).thenAccept(this::failWith);
+  private void explainDenial(Channel channel, Throwable denial) {
+    Threads.FileCall<Throwable> explain = () -> Refusals.explain(file(), Errno.EACCES.exception());
+    Threads.call(channel.inquiries, explain).exceptionally(e -> denial).thenAccept(this::failWith);
   }
 
-  private void explainRefusal(Feed feed, Throwable refusal) {
+  private void explainRefusal(Channel channel, Throwable refusal) {
     if (!settle()) {
       return;
     }
-    feed.askIfDraining()
-        .thenApply(isDraining -> Failures.ofRefusal(path.toString(), isDraining, refusal))
+    channel.feed.askIfDraining()
+        .thenApply(isDraining -> Failures.ofRefusal(path, isDraining, refusal))
         .thenAccept(result::completeExceptionally);
   }
 
@@ -239,11 +230,16 @@ final class MountedAcquisition extends Acquisition {
     if (!settle()) {
       return;
     }
-    CompletableFuture<List<String>> obstacles = Obstacles.find(path, request.options().isShared());
+    boolean isShared = request.options().isShared();
+    CompletableFuture<List<String>> obstacles = Obstacles.find(file(), isShared);
     withdraw();
     obstacles
-        .thenApply(texts -> Obstacles.timeout(path.toString(), texts))
+        .thenApply(texts -> Obstacles.timeout(path, texts))
         .thenAccept(result::completeExceptionally);
+  }
+
+  private Path file() {
+    return directory.path().resolve(request.name());
   }
 
   private void giveUpOnDaemon() {
@@ -252,7 +248,7 @@ final class MountedAcquisition extends Acquisition {
   }
 
   private void failWith(Throwable failure) {
-    fail(Failures.ofRequest(path.toString(), failure));
+    fail(Failures.ofRequest(path, failure));
   }
 
   private void fail(LockException exception) {

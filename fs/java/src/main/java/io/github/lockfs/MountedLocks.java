@@ -14,6 +14,16 @@ final class MountedLocks extends AbstractLocks {
   }
 
   @Override
+  Publisher follow(Subject subject, String name) {
+    return MountedListing.join(directory, subject, name);
+  }
+
+  @Override
+  Member newMember(String name, byte[] value) {
+    return new MountedMember(directory, name, value);
+  }
+
+  @Override
   Object scope() {
     return directory.path();
   }

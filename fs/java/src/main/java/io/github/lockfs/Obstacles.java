@@ -1,5 +1,7 @@
 package io.github.lockfs;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
@@ -84,11 +86,11 @@ final class Obstacles {
       }
     }
     // The key's file has gone with the request, so only a directory can have been in the way.
+    String defaultPath = " path=" + Line.escape(key.getParent().toString().getBytes(UTF_8));
     List<Line> above = new ArrayList<>();
     for (Line line : readStatus(key.resolveSibling(".lock"))) {
       if (line.kind().equals("held") || line.kind().equals("above")) {
-        line.fields().putIfAbsent("path", key.getParent().toString());
-        above.add(new Line("above", line.fields()));
+        above.add(new Line("above", line.fields() + defaultPath));
       }
     }
     return describe(above, isShared);

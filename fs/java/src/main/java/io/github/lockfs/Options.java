@@ -8,8 +8,11 @@ import java.util.Optional;
  * The immutable options of a request, as in {@code Options.DEFAULT.withTimeout(t).asShared()}.
  */
 public final class Options {
-  /** Requests an exclusive lock without a TTL, and waits for as long as it takes. */
-  public static final Options DEFAULT = new Options(null, false, null);
+  /**
+   * Requests an exclusive lock without a TTL, waits for as long as it takes, and marks the value
+   * invalid unless the holder ends normally.
+   */
+  public static final Options DEFAULT = new Options(null, false, null, true);
 
   private static final Duration MIN_TTL = Duration.ofMillis(1);
   private static final Duration MAX_DURATION = Duration.ofDays(3650); // the daemon's limit
@@ -17,11 +20,13 @@ public final class Options {
   private final Duration timeout;
   private final boolean isShared;
   private final Duration ttl;
+  private final boolean invalidatesOnError;
 
-  private Options(Duration timeout, boolean isShared, Duration ttl) {
+  private Options(Duration timeout, boolean isShared, Duration ttl, boolean invalidatesOnError) {
     this.timeout = timeout;
     this.isShared = isShared;
     this.ttl = ttl;
+    this.invalidatesOnError = invalidatesOnError;
   }
 
   /**
@@ -37,7 +42,7 @@ public final class Options {
       throw new IllegalArgumentException("the timeout must be zero or more, not " + timeout);
     }
     boolean isUnlimited = timeout.compareTo(MAX_DURATION) > 0;
-    return new Options(isUnlimited ? null : timeout, isShared, ttl);
+    return new Options(isUnlimited ? null : timeout, isShared, ttl, invalidatesOnError);
   }
 
   /**
@@ -50,7 +55,7 @@ public final class Options {
    */
   public Options withTtl(Duration ttl) {
     checkTtl(ttl);
-    return new Options(timeout, isShared, ttl);
+    return new Options(timeout, isShared, ttl, invalidatesOnError);
   }
 
   /**
@@ -60,7 +65,19 @@ public final class Options {
    * @return a copy for a shared lock
    */
   public Options asShared() {
-    return new Options(timeout, true, ttl);
+    return new Options(timeout, true, ttl, invalidatesOnError);
+  }
+
+  /**
+   * Sets whether an exception or an expired TTL marks the value {@linkplain HeldLock#isValid
+   * invalid}, as it does by default. Either way, the value is marked if an exclusive holder is
+   * killed or revoked, or its JVM exits before the lock is closed.
+   *
+   * @param invalidates false if a holder that fails leaves nothing half done
+   * @return a copy with that setting
+   */
+  public Options withInvalidateOnError(boolean invalidates) {
+    return new Options(timeout, isShared, ttl, invalidates);
   }
 
   /**
@@ -90,23 +107,34 @@ public final class Options {
     return isShared;
   }
 
+  /**
+   * Tells whether an exception or an expired TTL marks the value invalid.
+   *
+   * @return the setting of {@link #withInvalidateOnError}
+   */
+  public boolean invalidatesOnError() {
+    return invalidatesOnError;
+  }
+
   @Override
   public boolean equals(Object other) {
     return other instanceof Options that
         && Objects.equals(timeout, that.timeout)
         && isShared == that.isShared
-        && Objects.equals(ttl, that.ttl);
+        && Objects.equals(ttl, that.ttl)
+        && invalidatesOnError == that.invalidatesOnError;
   }
 
   @Override
   public int hashCode() {
-    return Objects.hash(timeout, isShared, ttl);
+    return Objects.hash(timeout, isShared, ttl, invalidatesOnError);
   }
 
   @Override
   public String toString() {
-    return "Options[timeout=%s, shared=%s, ttl=%s]"
-        .formatted(Objects.toString(timeout, "none"), isShared, Objects.toString(ttl, "none"));
+    String wait = Objects.toString(timeout, "none");
+    return "Options[timeout=%s, shared=%s, ttl=%s, invalidateOnError=%s]"
+        .formatted(wait, isShared, Objects.toString(ttl, "none"), invalidatesOnError);
   }
 
   boolean isTryLock() {

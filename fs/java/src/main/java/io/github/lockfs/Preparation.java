@@ -1,6 +1,8 @@
 package io.github.lockfs;
 
 import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Map;
 import java.util.Queue;
@@ -8,23 +10,31 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
 
-/** Sets up a directory and finds its feed, once for all requests, until that feed ends. */
+/** Sets up a directory and attaches it to its channel, once for all of its requests. */
 final class Preparation {
   /** A server may have a directory for each tenant. Preparing one again only takes time. */
   private static final int MAX_REMEMBERED = 10_000;
 
-  private static final Map<Directory, Preparation> REMEMBERED = new ConcurrentHashMap<>();
+  /** The daemon cannot tell when a symbolic link gets a new target. */
+  private static final Duration MAX_LINK_AGE = Duration.ofSeconds(1);
+
+  private static final Map<Path, Preparation> REMEMBERED = new ConcurrentHashMap<>();
 
   /** Until a directory is prepared, its mount is unknown, so all mounts share these threads. */
   private static final Executor POOL = Threads.newPool("lockfs-prepare", 16);
 
   private final Directory directory;
-  private volatile Feed feed;
+  private volatile Channel channel;
+  private volatile Channel.Attachment attachment;
   private volatile Throwable failure;
+  private volatile boolean hasLink;
+  private volatile long attachedAt;
 
-  // The monitor guards these. A CompletableFuture would not keep the order of the requests.
+  /** The monitor guards it. A CompletableFuture would not keep the order of the requests. */
   private final Queue<Consumer<Preparation>> waiters = new ArrayDeque<>();
-  private boolean isDone;
+
+  /** Is set under the monitor, once no waiter is left. */
+  private volatile boolean isDone;
 
   private Preparation(Directory directory) {
     this.directory = directory;
@@ -32,7 +42,7 @@ final class Preparation {
 
   /** Runs an action, which must not block, once the directory's preparation has an outcome. */
   static void whenDone(Directory directory, Consumer<Preparation> action) {
-    Preparation known = REMEMBERED.get(directory);
+    Preparation known = REMEMBERED.get(directory.path());
     if (known != null && known.isOutdated()) {
       known.forget();
     } else if (known != null) {
@@ -43,16 +53,21 @@ final class Preparation {
       REMEMBERED.clear();
     }
     Preparation fresh = new Preparation(directory);
-    Preparation chosen = REMEMBERED.computeIfAbsent(directory, absent -> fresh);
+    Preparation chosen = REMEMBERED.computeIfAbsent(directory.path(), absent -> fresh);
     chosen.enqueue(action);
     if (chosen == fresh) {
       Threads.call(POOL, fresh::run).whenComplete((nothing, e) -> fresh.finish(e));
     }
   }
 
-  /** Is null only after a failure. */
-  Feed feed() {
-    return feed;
+  /** Is null after a failure. */
+  Channel.Attachment attachment() {
+    return attachment;
+  }
+
+  /** Can be null after a failure. */
+  Channel channel() {
+    return channel;
   }
 
   /** Is null after a success. */
@@ -62,18 +77,30 @@ final class Preparation {
 
   /** Makes the next request prepare the directory again. */
   void forget() {
-    REMEMBERED.remove(directory, this);
+    REMEMBERED.remove(directory.path(), this);
   }
 
-  private synchronized boolean isOutdated() {
-    return isDone && (failure != null || !feed.isCurrent());
+  private boolean isOutdated() {
+    return isDone && (failure != null || !channel.isCurrent(attachment) || hasOldLink());
+  }
+
+  private boolean hasOldLink() {
+    return hasLink && System.nanoTime() - attachedAt > MAX_LINK_AGE.toNanos();
   }
 
   private Void run() throws IOException {
     try {
       directory.create();
-      feed = Feed.of(directory.path());
-      directory.applySetting();
+      Path realPath = directory.path().toRealPath();
+      channel = Channel.pin(realPath);
+      try {
+        directory.applySetting();
+        attachment = channel.attach(realPath);
+        hasLink = !realPath.equals(directory.path());
+        attachedAt = System.nanoTime();
+      } finally {
+        channel.unpin();
+      }
       return null;
     } catch (IOException e) {
       throw Refusals.explain(directory.path(), e);
@@ -81,13 +108,14 @@ final class Preparation {
   }
 
   private void enqueue(Consumer<Preparation> action) {
-    synchronized (this) {
-      if (!isDone) {
-        waiters.add(action);
-        return;
-      }
+    if (isDone || !addWaiter(action)) {
+      action.accept(this);
     }
-    action.accept(this);
+  }
+
+  /** Returns false if it is too late. */
+  private synchronized boolean addWaiter(Consumer<Preparation> action) {
+    return !isDone && waiters.add(action);
   }
 
   private void finish(Throwable outcome) {

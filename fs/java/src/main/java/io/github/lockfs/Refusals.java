@@ -2,9 +2,6 @@ package io.github.lockfs;
 
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
-import java.nio.file.DirectoryIteratorException;
-import java.nio.file.DirectoryNotEmptyException;
-import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
@@ -16,12 +13,8 @@ final class Refusals {
   /** Returns a failure with the same errno that names the obstacle, or else the failure itself. */
   static IOException explain(Path path, IOException failure) {
     try {
-      return switch (Errno.of(failure)) {
-        case EACCES -> describeOwner(path, failure);
-        case ENOTEMPTY -> nameFileToKeep(path, failure);
-        default -> failure;
-      };
-    } catch (IOException | DirectoryIteratorException e) {
+      return Errno.of(failure) == Errno.EACCES ? describeOwner(path, failure) : failure;
+    } catch (IOException e) {
       return failure;
     }
   }
@@ -38,23 +31,8 @@ final class Refusals {
     String advice =
         "%s has mode %04o and owner %s:%s, so give user %s access with chown or chmod"
             .formatted(closest, mode, facts.get("uid"), facts.get("gid"), user);
-    return withCause(new AccessDeniedException(path.toString(), null, advice), failure);
-  }
-
-  private static IOException nameFileToKeep(Path directory, IOException failure)
-      throws IOException {
-    try (DirectoryStream<Path> files = Files.newDirectoryStream(directory)) {
-      for (Path file : files) {
-        if (Files.isDirectory(file) || Files.size(file) > 0) {
-          return withCause(new DirectoryNotEmptyException(file.getFileName().toString()), failure);
-        }
-      }
-    }
-    return failure;
-  }
-
-  private static IOException withCause(IOException explained, IOException cause) {
-    explained.initCause(cause);
+    IOException explained = new AccessDeniedException(path.toString(), null, advice);
+    explained.initCause(failure);
     return explained;
   }
 }

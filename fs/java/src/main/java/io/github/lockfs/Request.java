@@ -1,36 +1,36 @@
 package io.github.lockfs;
 
-import java.util.concurrent.atomic.AtomicLong;
+import java.time.Duration;
 
 /**
  * What a caller asks for.
  *
- * <p>While somebody waits for a lock on the directory, the daemon holds back new keys, except those
- * of a task that already has one. So a thread's nested requests need the same task, and unrelated
- * requests need different ones, or they would starve that waiter. A task never lets in two holders.
- *
  * @param name the name of the key's file
- * @param task a number from 1 to 4294967295
+ * @param task see {@link Tasks}
+ * @param maxAnswerTime how long a try-lock waits for the daemon's answer
  */
-record Request(String name, Options options, long task, boolean isLeader) {
-  private static final long HALF_OF_THE_TASKS = Integer.MAX_VALUE;
-  private static final AtomicLong LAST_TASK = new AtomicLong();
+record Request(String name, Options options, long task, boolean isLeader, Duration maxAnswerTime) {
+  /** The daemon answers a try-lock within 5 s even in a partition, but not if it is frozen. */
+  static final Duration MAX_ANSWER_TIME = Duration.ofSeconds(15);
 
-  @SuppressWarnings("deprecation") // Java 17 has no Thread.threadId.
   static Request ofThisThread(String name, Options options) {
-    long task = 1 + Thread.currentThread().getId() % HALF_OF_THE_TASKS;
-    return new Request(name, options, task, false);
+    return new Request(name, options, Tasks.ofThisThread(), false, MAX_ANSWER_TIME);
   }
 
   static Request ofNoThread(String name, Options options) {
-    return new Request(name, options, newTask(), false);
+    return new Request(name, options, Tasks.newTask(), false, MAX_ANSWER_TIME);
   }
 
   static Request ofLeader(String name, Options options) {
-    return new Request(name, options, newTask(), true);
+    return new Request(name, options, Tasks.newTask(), true, MAX_ANSWER_TIME);
   }
 
-  private static long newTask() {
-    return 1 + HALF_OF_THE_TASKS + LAST_TASK.incrementAndGet() % HALF_OF_THE_TASKS;
+  Request withMaxAnswerTime(Duration limit) {
+    return new Request(name, options, task, isLeader, limit);
+  }
+
+  /** Tells whether the value is to be marked invalid unless the holder ends normally. */
+  boolean marksOnError() {
+    return options.invalidatesOnError() && !options.isShared();
   }
 }

@@ -18,14 +18,20 @@ import java.util.concurrent.ThreadPoolExecutor;
  * The package's threads. They are daemon threads, and end when they are idle.
  *
  * <p>No system call runs on a caller's thread. It would block for as long as the daemon is frozen,
- * and keep a virtual thread's carrier meanwhile. An interrupt would also close its FileChannel, and
- * so release the lock.
+ * and keep a virtual thread's carrier meanwhile. An interrupt would also close the channel's file,
+ * and so release all locks.
  */
 final class Threads {
   /** The time between two attempts during an outage. */
   static final Duration OUTAGE_PAUSE = Duration.ofMillis(200);
 
   private static final long IDLE_SECONDS = 5;
+
+  // A thread would otherwise join the group of the caller that happens to start it. An interrupt of
+  // that group would then close the FileChannel in which it waits. Callbacks have another group,
+  // because the application's threads that they start inherit it.
+  private static final ThreadGroup OWN_GROUP = newTopLevelGroup("lockfs");
+  private static final ThreadGroup CALLBACK_GROUP = newTopLevelGroup("lockfs-callbacks");
 
   /** Runs the application's code, which may block, so no task waits for another. */
   static final Executor CALLBACKS =
@@ -35,10 +41,10 @@ final class Threads {
           IDLE_SECONDS,
           SECONDS,
           new SynchronousQueue<>(),
-          named("lockfs-callback"));
+          inGroup(CALLBACK_GROUP, "lockfs-callback"));
 
   private static final ScheduledThreadPoolExecutor TIMER =
-      new ScheduledThreadPoolExecutor(1, named("lockfs-timer"));
+      new ScheduledThreadPoolExecutor(1, inGroup(OWN_GROUP, "lockfs-timer"));
 
   static {
     TIMER.setRemoveOnCancelPolicy(true);
@@ -48,20 +54,21 @@ final class Threads {
 
   private Threads() {}
 
-  static ThreadFactory named(String name) {
-    return task -> {
-      // The thread outlives the caller that happens to start it, so it inherits nothing of value.
-      Thread thread = new Thread(null, task, name, 0, false);
-      thread.setContextClassLoader(Threads.class.getClassLoader());
-      thread.setDaemon(true);
-      return thread;
-    };
+  /** Starts a thread that ignores interrupts, which would close the FileChannel that it uses. */
+  static void startUninterruptible(String name, Runnable task) {
+    Thread thread =
+        new Thread(OWN_GROUP, task, name, 0, false) {
+          @Override
+          public void interrupt() {}
+        };
+    detachFromCaller(thread).start();
   }
 
-  static ThreadPoolExecutor newPool(String name, int size) {
+  static Executor newPool(String name, int size) {
+    ThreadFactory threads = inGroup(OWN_GROUP, name);
     ThreadPoolExecutor pool =
         new ThreadPoolExecutor(
-            size, size, IDLE_SECONDS, SECONDS, new LinkedBlockingQueue<>(), named(name));
+            size, size, IDLE_SECONDS, SECONDS, new LinkedBlockingQueue<>(), threads);
     pool.allowCoreThreadTimeOut(true);
     return pool;
   }
@@ -99,6 +106,25 @@ final class Threads {
     if (Thread.interrupted()) {
       throw new InterruptedException();
     }
+  }
+
+  private static ThreadFactory inGroup(ThreadGroup group, String name) {
+    return task -> detachFromCaller(new Thread(group, task, name, 0, false));
+  }
+
+  /** The thread outlives the caller that happens to start it, so it inherits nothing of value. */
+  private static Thread detachFromCaller(Thread thread) {
+    thread.setContextClassLoader(Threads.class.getClassLoader());
+    thread.setDaemon(true);
+    return thread;
+  }
+
+  private static ThreadGroup newTopLevelGroup(String name) {
+    ThreadGroup root = Thread.currentThread().getThreadGroup();
+    while (root.getParent() != null) {
+      root = root.getParent();
+    }
+    return new ThreadGroup(root, name);
   }
 
   private static <T> void complete(CompletableFuture<T> result, FileCall<T> call) {

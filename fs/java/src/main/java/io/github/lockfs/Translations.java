@@ -12,7 +12,6 @@ import java.nio.charset.Charset;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -35,18 +34,10 @@ final class Translations {
   private static final int ENTRY_SIZE = 8;
   private static final Pattern CHARSET = Pattern.compile("charset=(\\S+)");
 
-  private static final Map<String, Errno> LEARNED = new ConcurrentHashMap<>();
-
   private Translations() {}
 
   static Errno find(String text) {
-    Errno learned = LEARNED.get(text);
-    return learned != null ? learned : Catalogs.TEXTS.getOrDefault(text, Errno.OTHER);
-  }
-
-  /** Takes the text of a call that is known to have failed with this errno. */
-  static void learn(Errno errno, String text) {
-    LEARNED.put(text, errno);
+    return Catalogs.TEXTS.getOrDefault(text, Errno.OTHER);
   }
 
   /** Returns the translations of the known errors in one catalog. */

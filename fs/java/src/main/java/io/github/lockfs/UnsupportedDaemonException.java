@@ -1,6 +1,6 @@
 package io.github.lockfs;
 
-/** This host's daemon is older than version 0.11. */
+/** This host's daemon is older than version 0.13, or its cluster is below format level 6. */
 public final class UnsupportedDaemonException extends LockException {
   private static final long serialVersionUID = 1;
 

@@ -2,7 +2,6 @@ package io.github.lockfs;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
-import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.RejectedExecutionException;
@@ -17,72 +16,83 @@ import java.util.concurrent.Semaphore;
  * limit of threads.
  */
 final class Waits {
+  /** A time in nanoseconds that stands for no limit. */
+  static final long FOREVER = Long.MAX_VALUE;
+
   private Waits() {}
 
-  /** Returns once the future is done, whatever its outcome. */
-  static void await(CompletableFuture<?> future) throws InterruptedException {
-    if (future.isDone()) {
-      return;
+  /** Returns once the future is done, whatever its outcome, or the time is up. */
+  static void await(CompletableFuture<?> future, long nanos) throws InterruptedException {
+    if (!future.isDone()) {
+      new Blocker(future, nanos).blockManaged();
     }
-    Blocker blocker = new Blocker(future, completionOf(future));
-    try {
-      ForkJoinPool.managedBlock(blocker); // The holder may need a thread of the caller's pool.
-    } catch (RejectedExecutionException e) {
-      blocker.block();
-    }
-  }
-
-  /** Is like {@link CompletableFuture#join}, which leaves an interrupt pending. */
-  static <T> T join(CompletableFuture<T> future) {
-    try {
-      await(future);
-    } catch (InterruptedException e) {
-      completionOf(future).acquireUninterruptibly();
-      Thread.currentThread().interrupt();
-    }
-    return future.join();
   }
 
   /**
-   * Waits for a limited time, and leaves an interrupt pending.
+   * Is like {@link #await}, but leaves an interrupt pending.
    *
    * <p>{@link Threads#within} would take the timer's lock outside of a monitor, while requests take
    * it inside one. Before Java 24, that can deadlock: a virtual thread that is first in line for
    * the lock needs a carrier, and those behind it have pinned them all.
    */
-  static void awaitAtMost(Duration limit, CompletableFuture<?> future) {
-    Semaphore completion = completionOf(future);
-    long end = System.nanoTime() + limit.toNanos();
-    boolean wasInterrupted = false;
-    while (!future.isDone() && end - System.nanoTime() > 0) {
-      try {
-        completion.tryAcquire(end - System.nanoTime(), NANOSECONDS);
-      } catch (InterruptedException e) {
-        wasInterrupted = true;
-      }
+  static void awaitUninterruptibly(CompletableFuture<?> future, long nanos) {
+    if (future.isDone()) {
+      return;
     }
-    if (wasInterrupted) {
+    Blocker blocker = new Blocker(future, nanos);
+    try {
+      blocker.blockManaged();
+    } catch (InterruptedException e) {
+      blocker.blockUninterruptibly();
       Thread.currentThread().interrupt();
     }
   }
 
-  private static Semaphore completionOf(CompletableFuture<?> future) {
-    Semaphore completion = new Semaphore(0);
-    future.whenComplete((value, failure) -> completion.release());
-    return completion;
+  /** Is like {@link CompletableFuture#join}, which leaves an interrupt pending. */
+  static <T> T join(CompletableFuture<T> future) {
+    awaitUninterruptibly(future, FOREVER);
+    return future.join();
   }
 
-  private record Blocker(CompletableFuture<?> future, Semaphore completion)
+  private record Blocker(CompletableFuture<?> future, long nanos, long start, Semaphore completion)
       implements ForkJoinPool.ManagedBlocker {
+    Blocker(CompletableFuture<?> future, long nanos) {
+      this(future, nanos, System.nanoTime(), new Semaphore(0));
+      future.whenComplete((value, failure) -> completion.release());
+    }
+
     @Override
     public boolean block() throws InterruptedException {
-      completion.acquire();
+      if (nanos == FOREVER) {
+        completion.acquire();
+      } else {
+        completion.tryAcquire(nanos - (System.nanoTime() - start), NANOSECONDS);
+      }
       return true;
     }
 
     @Override
     public boolean isReleasable() {
       return future.isDone();
+    }
+
+    void blockManaged() throws InterruptedException {
+      try {
+        ForkJoinPool.managedBlock(this); // The holder may need a thread of the caller's pool.
+      } catch (RejectedExecutionException e) {
+        block();
+      }
+    }
+
+    void blockUninterruptibly() {
+      while (true) {
+        try {
+          block();
+          return;
+        } catch (InterruptedException e) {
+          // The caller sets the flag again.
+        }
+      }
     }
   }
 }

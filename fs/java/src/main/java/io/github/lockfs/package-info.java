@@ -1,14 +1,14 @@
 /**
- * A cluster-wide lock per key, and leader election, on a lockfs mount.
+ * A cluster-wide lock per key, leader election and service discovery, on a lockfs mount.
  *
  * <pre>{@code
  * Locks orders = Locks.in(Path.of("/locks/orders"));
- * try (HeldLock lock = orders.lock(orderId, Duration.ofSeconds(5))) {
- *   charge(orderId, lock.token());
- * }
+ * Receipt receipt =
+ *     orders.withLock(orderId, Duration.ofSeconds(5), lock -> charge(orderId, lock.token()));
  * }</pre>
  *
  * <p>Start with {@link io.github.lockfs.Locks}, and use {@link io.github.lockfs.FakeLocks} in unit
- * tests. All types are thread-safe. No argument may be null, and no method returns null.
+ * tests. All types are thread-safe. No argument may be null, and no method returns null unless
+ * your own callback does.
  */
 package io.github.lockfs;

@@ -10,7 +10,7 @@ import org.junit.jupiter.api.Timeout;
 
 @Timeout(60)
 class AcquisitionTest {
-  /** Waits.awaitAtMost explains why a virtual thread must stay away from the timer. */
+  /** Waits.awaitUninterruptibly explains why a virtual thread must stay away from the timer. */
   @Test
   void callerWaitsForAWithdrawalWithoutTheTimer() {
     Acquisition onFrozenDaemon =

@@ -3,7 +3,6 @@ package io.github.lockfs;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import io.github.lockfs.Admission.Ticket;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -11,7 +10,7 @@ import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 
 class AdmissionTest {
-  private static final Path KEY = Path.of("/admission/key");
+  private static final String KEY = "/admission/key";
 
   private final List<Integer> started = new ArrayList<>();
 
@@ -23,8 +22,8 @@ class AdmissionTest {
     started.clear();
 
     Ticket other = request(-1);
-    Admission.enter(KEY.resolveSibling("other"), other);
-    Admission.leave(KEY.resolveSibling("other"), other);
+    Admission.enter("/admission/other", other);
+    Admission.leave("/admission/other", other);
     Admission.leave(KEY, crowd.get(17)); // It gives up in the backlog, which makes no room.
     assertEquals(List.of(-1), started);
 
@@ -35,7 +34,7 @@ class AdmissionTest {
 
   @Test
   void requestsWithATtlStartOneAtATimeAndKeepTheirPlace() {
-    Path key = KEY.resolveSibling("ttl");
+    String key = "/admission/ttl";
     List<Ticket> crowd =
         List.of(withTtl(0), request(1), withTtl(2), request(3), withTtl(4), request(5));
     crowd.forEach(request -> Admission.enter(key, request));

@@ -10,8 +10,10 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Iterator;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
@@ -41,6 +43,41 @@ class CampaignTest {
       assertSame(failure, assertThrows(Exception.class, () -> locks.lead("a", work)));
       assertEquals(List.of(), locks.status("a").holderTokens());
     }
+  }
+
+  @Test
+  void valueEndsWithTheTermThatWroteIt() throws Exception {
+    FakeLocks keys = new FakeLocks();
+    try (HeldLock lock = keys.lock("a", Options.DEFAULT)) {
+      lock.setValue(new byte[] {1});
+    }
+    keys.lead("a", terms::add);
+    assertArrayEquals(new byte[] {1}, keys.status("a").value());
+    keys.lead("a", lock -> lock.setValue(new byte[] {2}));
+    assertArrayEquals(new byte[0], keys.status("a").value());
+  }
+
+  @Test
+  void onlyWorkThatThrowsMarksTheValue() throws Exception {
+    Work<IOException> failingWork =
+        lock -> {
+          throw new IOException();
+        };
+    Options unmarked = Options.DEFAULT.withInvalidateOnError(false);
+    locks.lead("a", terms::add);
+    assertThrows(IOException.class, () -> locks.lead("a", unmarked, failingWork));
+    assertTrue(locks.withLock("a", Options.DEFAULT, HeldLock::isValid));
+    assertThrows(IOException.class, () -> locks.lead("a", failingWork));
+    assertFalse(locks.withLock("a", Options.DEFAULT, HeldLock::isValid));
+  }
+
+  @Test
+  void outlastsAShortageButNotARefusal() throws Exception {
+    List<Errno> shortages = List.of(Errno.EMFILE, Errno.ENFILE, Errno.ENOMEM, Errno.ENOSPC);
+    failingWith(shortages).lead("a", terms::add);
+    assertThrows(
+        LockException.class, () -> failingWith(List.of(Errno.EACCES)).lead("a", terms::add));
+    assertEquals(1, terms.size());
   }
 
   @Test
@@ -105,6 +142,44 @@ class CampaignTest {
           throw new StackOverflowError();
         };
     assertThrows(StackOverflowError.class, () -> locks.lead("a", work));
+  }
+
+  /** Returns locks whose first requests fail. */
+  private Locks failingWith(List<Errno> errnos) {
+    Iterator<Errno> remaining = errnos.iterator();
+    return new AbstractLocks() {
+      @Override
+      Acquisition start(Request request) {
+        return remaining.hasNext() ? failedRequest(remaining.next()) : locks.start(request);
+      }
+
+      @Override
+      Publisher follow(Subject subject, String name) {
+        return locks.follow(subject, name);
+      }
+
+      @Override
+      Member newMember(String name, byte[] value) {
+        return locks.newMember(name, value);
+      }
+
+      @Override
+      Object scope() {
+        return this;
+      }
+    };
+  }
+
+  private static Acquisition failedRequest(Errno errno) {
+    Acquisition acquisition =
+        new Acquisition() {
+          @Override
+          CompletableFuture<Void> withdraw() {
+            return CompletableFuture.completedFuture(null);
+          }
+        };
+    acquisition.result.completeExceptionally(Failures.ofRequest("a", errno.exception()));
+    return acquisition;
   }
 
   private Caller<Void> startLeader() {

@@ -5,13 +5,16 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -19,6 +22,7 @@ import org.junit.jupiter.api.Timeout;
 @Timeout(60)
 class FakeLocksTest {
   private static final Options SHARED = Options.DEFAULT.asShared();
+  private static final Options UNMARKED = Options.DEFAULT.withInvalidateOnError(false);
   private static final Duration MOMENT = Duration.ofMillis(1);
   private static final Duration HOUR = Duration.ofHours(1);
   private static final byte[] VALUE = {1, 2, 3};
@@ -109,9 +113,8 @@ class FakeLocksTest {
   }
 
   @Test
-  void valueOutlivesItsLockOnlyIfTheDirectoryKeepsIt() {
-    FakeLocks ephemeral = new FakeLocks();
-    for (Locks directory : List.of(locks, ephemeral)) {
+  void valueOutlivesItsLock() throws Exception {
+    for (Locks directory : List.of(locks, new FakeLocks())) {
       try (HeldLock lock = directory.tryLock("a").orElseThrow()) {
         byte[] buffer = VALUE.clone();
         lock.setValue(buffer);
@@ -119,9 +122,64 @@ class FakeLocksTest {
         lock.value()[1]++;
         assertArrayEquals(VALUE, lock.value());
       }
+      assertArrayEquals(VALUE, directory.withLock("a", HOUR, HeldLock::value));
+      assertTrue(directory.withLock("a", HOUR, HeldLock::isValid));
     }
-    assertArrayEquals(VALUE, take("a").value());
-    assertArrayEquals(new byte[0], ephemeral.tryLock("a").orElseThrow().value());
+  }
+
+  @Test
+  void keyWithoutAValueIsForgottenAndStartsOutInvalid() throws Exception {
+    FakeLocks keys = new FakeLocks();
+    try (HeldLock lock = keys.lock("a", HOUR)) {
+      assertFalse(lock.isValid());
+      lock.setValue(new byte[0]);
+      assertTrue(lock.isValid());
+    }
+    assertFalse(keys.withLock("a", HOUR, HeldLock::isValid));
+    assertTrue(locks.withLock("a", HOUR, HeldLock::isValid));
+  }
+
+  @Test
+  void exceptionMarksTheValueOfAnExclusiveBlockThatHasNotOptedOut() throws Exception {
+    IOException failure = new IOException();
+    Block<Void, IOException> block =
+        lock -> {
+          throw failure;
+        };
+    for (Options options : List.of(SHARED, UNMARKED, Options.DEFAULT)) {
+      assertSame(failure, assertThrows(Exception.class, () -> locks.withLock("a", options, block)));
+      assertEquals(options != Options.DEFAULT, locks.withLock("a", HOUR, HeldLock::isValid));
+    }
+  }
+
+  @Test
+  void blockThatReturnsAfterALossFails() {
+    Block<String, RuntimeException> block =
+        lock -> {
+          locks.revoke("a");
+          return "done";
+        };
+    assertThrows(LockLostException.class, () -> locks.withLock("a", HOUR, block));
+  }
+
+  @Test
+  void listenersThatBlockDoNotWaitForEachOther() throws Exception {
+    HeldLock lock = take("a");
+    CompletionStage<?> lost = lock.lost();
+    CompletionStage<?> granted = locks.lockAsync("a", Options.DEFAULT);
+    List<CompletionStage<?>> stages = List.of(lost, lost, lock.lost(), granted, granted);
+    CountDownLatch started = new CountDownLatch(stages.size());
+    CompletableFuture<Void> mayEnd = new CompletableFuture<>();
+    for (CompletionStage<?> stage : stages) {
+      stage.thenRun(
+          () -> {
+            started.countDown();
+            mayEnd.join();
+          });
+    }
+    locks.revoke("a");
+    started.await();
+    mayEnd.complete(null);
   }
 
   @Test
@@ -145,13 +203,15 @@ class FakeLocksTest {
   }
 
   @Test
-  void expiryLosesTheLockButLeavesTheValueValid() throws Exception {
-    HeldLock lock = locks.lock("a", Options.DEFAULT.withTtl(HOUR));
-    lock.renew();
-    lock.renew(MOMENT);
-    assertTrue(locks.lock("a", HOUR).isValid());
-    Exception loss = assertThrows(LockLostException.class, lock::renew);
-    assertTrue(loss.getMessage().contains("its TTL expired"), loss.getMessage());
+  void expiryLosesTheLockAndMarksTheValueUnlessItOptedOut() throws Exception {
+    for (Options options : List.of(UNMARKED, Options.DEFAULT)) {
+      HeldLock lock = locks.lock("a", options.withTtl(HOUR));
+      lock.renew();
+      lock.renew(MOMENT);
+      assertEquals(options == UNMARKED, locks.withLock("a", HOUR, HeldLock::isValid));
+      Exception loss = assertThrows(LockLostException.class, lock::renew);
+      assertTrue(loss.getMessage().contains("its TTL expired"), loss.getMessage());
+    }
   }
 
   @Test

@@ -35,6 +35,11 @@ class OptionsTest {
     assertEquals(options, reversed);
     assertEquals(options.hashCode(), reversed.hashCode());
     assertNotEquals(options, reversed.withTtl(SECOND));
+
+    Options unmarked = Options.DEFAULT.withInvalidateOnError(false).asShared();
+    assertEquals(
+        options.withInvalidateOnError(false), unmarked.withTtl(MINUTE).withTimeout(SECOND));
+    assertNotEquals(options, options.withInvalidateOnError(false));
   }
 
   @Test

@@ -78,6 +78,29 @@ class ThreadLockTest {
   }
 
   @Test
+  void lossInterruptsTheThreadUntilItsLastLostKeyIsUnlocked() {
+    Lock inner = locks.asLock("b");
+    lock.lock();
+    inner.lock();
+    locks.revoke("b");
+    assertThrows(InterruptedException.class, () -> Thread.sleep(Long.MAX_VALUE));
+    locks.revoke("a");
+    assertThrows(LockLostException.class, inner::unlock);
+    assertTrue(Thread.currentThread().isInterrupted());
+    assertThrows(LockLostException.class, lock::unlock);
+    assertFalse(Thread.interrupted());
+  }
+
+  @Test
+  void unlockAfterALossKeepsAnEarlierInterrupt() {
+    lock.lock();
+    Thread.currentThread().interrupt();
+    locks.revoke("a");
+    assertThrows(LockLostException.class, lock::unlock);
+    assertTrue(Thread.interrupted());
+  }
+
+  @Test
   void lossFailsAReentryAndTheLastUnlock() {
     lock.lock();
     lock.lock();

@@ -1,0 +1,95 @@
+package daemon
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/mountpoint"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
+)
+
+// While no daemon is mounted, programs could lock local files in a mount point, and such locks
+// exclude no other host. A daemon that runs as root prevents that, with package mountpoint.
+
+func shouldProtectMountPoints(o *settings.Options) bool {
+	return o.ProtectMountPoint && os.Geteuid() == 0
+}
+
+// checkMountPointContents returns an error if a mount point contains data. Such a directory was
+// probably given by mistake, and its files could be locked however it is protected.
+func checkMountPointContents(o *settings.Options) error {
+	if !shouldProtectMountPoints(o) {
+		return nil
+	}
+	for _, m := range o.Mounts {
+		// protectMountPoints reports other errors.
+		if contents, hasData := errors.AsType[*mountpoint.ContentsError](mountpoint.Check(m.Dir)); hasData {
+			return &exit.Error{Op: "mount", Path: m.Dir, Code: exit.NoInput,
+				What: contents.Error() + ", which programs would lock in place of the cluster's files while no daemon is running",
+				Do:   "choose an empty directory, or move the contents away; that may take umount -l and chattr -i first"}
+		}
+	}
+	return nil
+}
+
+// protectMountPoints protects all mount points, and logs how to undo that. It returns a warning for
+// each one that stays unprotected.
+func protectMountPoints(o *settings.Options, log *slog.Logger) (warnings []string) {
+	if !shouldProtectMountPoints(o) {
+		return nil
+	}
+	for _, m := range o.Mounts {
+		p, err := mountpoint.Protect(m.Dir)
+		if len(p.MovedFiles) > 0 {
+			log.Warn("moved local files aside; any locks that programs took on them while no daemon was running did not exclude other hosts",
+				"mount", m.Dir, "files", strings.Join(p.MovedFiles[:min(len(p.MovedFiles), maxLoggedFiles)], " "), "to", p.MovedTo)
+		}
+
+		_, hasData := errors.AsType[*mountpoint.ContentsError](err)
+		switch {
+		case errors.Is(err, mountpoint.ErrCovered):
+			log.Debug("the mount point will be protected when it is unmounted", "mount", m.Dir, "err", err)
+		case hasData:
+			warnings = append(warnings, "the next start will refuse the mount point "+m.Dir+", because "+err.Error()+
+				"; stop the daemon, and move the contents away")
+		case err != nil:
+			warnings = append(warnings, "while no daemon is running, programs can lock local files in "+m.Dir+": "+err.Error())
+		case p.Undo != "":
+			log.Info("the mount point stays read-only while no daemon is running, so that nobody locks a local file", "mount", m.Dir, "undo", p.Undo)
+		}
+	}
+	return warnings
+}
+
+// maxLoggedFiles is how many of a mount point's local files a warning names.
+const maxLoggedFiles = 5
+
+// warnOfMountPoint inspects an unprotected directory before the daemon mounts over it. It logs a
+// warning if local files exist, or if they could be created although nobody has asked for that.
+func (d *daemon) warnOfMountPoint(dir string) {
+	if shouldProtectMountPoints(d.o) {
+		return
+	}
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC, 0, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return // a previous daemon's mount might hang
+	}
+
+	if f, err := os.Open(dir); err == nil {
+		defer f.Close()
+		if names, _ := f.Readdirnames(maxLoggedFiles); len(names) > 0 {
+			d.log.Warn("the mount hides local files; any locks that programs took on them while no daemon was running did not exclude other hosts",
+				"mount", dir, "files", strings.Join(names, " "))
+		}
+	}
+
+	hasOtherHosts := len(d.o.Join) > 0 || d.host.View().HostCount() > 1
+	if d.o.ProtectMountPoint && hasOtherHosts {
+		d.log.Warn("while no daemon is running, programs can lock local files in the mount point; only a daemon that runs as root prevents that", "mount", dir)
+	}
+}

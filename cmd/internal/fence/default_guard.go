@@ -1,0 +1,198 @@
+package fence
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/roster"
+)
+
+type holdRecord = roster.Record[roster.Hold]
+
+// A defaultGuard is the daemon's end of the default fence. It owns the roster, and keeps a guard
+// process running for it.
+type defaultGuard struct {
+	config Config
+	log    *slog.Logger
+	file   *rosterFile
+	roster *roster.Roster
+
+	mu      sync.Mutex
+	link    int // the socket to the guard process, or -1
+	pid     int // of the guard process, or 0
+	waiting map[*holdRecord]chan struct{}
+}
+
+var _ lockd.DefaultGuard = (*Client)(nil)
+
+// EnableDefaultFence creates the roster, given the session TTL. It must be called before the client is
+// passed to a lock manager. If this daemon cannot see processes, the default fence stays off.
+func (c *Client) EnableDefaultFence(sessionTTL time.Duration) error {
+	if c.unsupportedErr == errOtherProc {
+		return nil
+	}
+	file, shared, err := createRoster(c.config.DataDir)
+	if err != nil {
+		return err
+	}
+	g := &defaultGuard{config: c.config, log: c.config.Logger, file: file, roster: shared, link: -1, waiting: map[*holdRecord]chan struct{}{}}
+	g.roster.SessionTTL.Store(int64(sessionTTL))
+	c.defaultGuard = g
+	return nil
+}
+
+// Roster implements lockd.DefaultGuard.
+func (c *Client) Roster() *roster.Roster {
+	if c.defaultGuard == nil {
+		return nil
+	}
+	return c.defaultGuard.roster
+}
+
+// AwaitIdle implements lockd.DefaultGuard.
+func (c *Client) AwaitIdle(hold *holdRecord) <-chan struct{} {
+	g := c.defaultGuard
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	idle := make(chan struct{})
+	if !hold.IsBusy() {
+		close(idle)
+		return idle
+	}
+	if earlier := g.waiting[hold]; earlier != nil { // it has timed out, and the record was reused
+		close(earlier)
+	}
+	g.waiting[hold] = idle
+	// If this fails, the guard has a wakeup pending, or its replacement looks anyway.
+	_ = unix.Sendto(g.link, []byte{0}, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
+	return idle
+}
+
+// start starts the guard process, and replaces it whenever it is killed or stopped. The guard exits
+// by itself after this process.
+func (g *defaultGuard) start(host string) {
+	g.file.retireOthers()
+	g.file.publish()
+	process, err := g.startProcess(host)
+	go func() {
+		for {
+			began := time.Now()
+			if err == nil {
+				err = g.supervise(process)
+			}
+			g.log.Error("the guard of the default fence has failed, and is being replaced", "err", err)
+			time.Sleep(reconnectPause - time.Since(began))
+			process, err = g.startProcess(host)
+		}
+	}()
+}
+
+func (g *defaultGuard) startProcess(host string) (*os.Process, error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	theirs := os.NewFile(uintptr(pair[1]), "link")
+	defer theirs.Close()
+
+	// Wakeups must go to the new socket before the guard first reads the roster.
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	process, err := guard.StartDefault(guard.DefaultOptions{
+		DataDir: g.config.DataDir, LogFormat: g.config.LogFormat, Host: host, Roster: g.file.File, RosterPath: g.file.path, Link: theirs,
+	})
+	if err != nil {
+		unix.Close(pair[0])
+		return nil, err
+	}
+	g.link = pair[0]
+	g.pid = process.Pid
+	return process, nil
+}
+
+// supervise handles the guard's wakeups until the guard has exited, and returns how it did.
+func (g *defaultGuard) supervise(process *os.Process) error {
+	go func() {
+		var info unix.Siginfo
+		var err error = unix.EINTR
+		for err == unix.EINTR {
+			err = unix.Waitid(unix.P_PID, process.Pid, &info, unix.WEXITED|unix.WSTOPPED|unix.WNOWAIT, nil)
+		}
+		_ = process.Kill() // it may have exited
+	}()
+
+	for buf := make([]byte, 4096); ; {
+		n, err := unix.Read(g.link, buf)
+		g.closeIdle()
+		if n <= 0 && err != unix.EINTR {
+			break
+		}
+	}
+	g.mu.Lock()
+	unix.Close(g.link)
+	g.link = -1
+	g.pid = 0
+	g.mu.Unlock()
+
+	state, err := process.Wait()
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("process %d: %v", process.Pid, state)
+}
+
+// closeIdle ends the waits for the holds that the guard has finished with.
+func (g *defaultGuard) closeIdle() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for hold, idle := range g.waiting {
+		if !hold.IsBusy() {
+			close(idle)
+			delete(g.waiting, hold)
+		}
+	}
+}
+
+// DefaultStatus describes the default fence of a host.
+type DefaultStatus struct {
+	IsOn     bool
+	GuardPID int
+	// Unreachable counts the holders that would keep running after a loss, because the daemon cannot
+	// see them or may not signal them.
+	Unreachable int
+}
+
+// DefaultStatus returns the status of this host's default fence. It reads the whole roster.
+func (c *Client) DefaultStatus() (s DefaultStatus) {
+	g := c.defaultGuard
+	if g == nil {
+		return s
+	}
+	uid := uint32(os.Geteuid())
+	unreachable := map[roster.FileID]bool{}
+	for file := range roster.All[roster.File](g.roster) {
+		isTold := file.Data.WatchedAt != 0 || file.Flags.SparesHolders()
+		isOfOtherUser := uid != 0 && file.Data.UID != uid
+		if !isTold && (file.Data.Opener == 0 || isOfOtherUser) {
+			unreachable[file.Data.ID] = true
+		}
+	}
+	for hold := range roster.All[roster.Hold](g.roster) {
+		if unreachable[hold.Data.File] {
+			s.Unreachable++
+		}
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s.IsOn = true
+	s.GuardPID = g.pid
+	return s
+}

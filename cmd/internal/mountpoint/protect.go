@@ -1,0 +1,92 @@
+package mountpoint
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Protection describes a protected mount point.
+type Protection struct {
+	Undo string // the command that lifts the protection; empty if it is not ours to lift
+
+	MovedFiles []string // the names that Protect has moved aside
+	MovedTo    string   // the subdirectory that they are in
+}
+
+// ErrCovered means that a lockfs mount, live or dead, keeps Protect from protecting the directory
+// underneath. No program can reach that directory either, so it is enough to call Protect again
+// after the unmount.
+var ErrCovered = errors.New("a lockfs mount covers the directory")
+
+// Check returns a [ContentsError] if Protect would refuse a directory. It changes nothing.
+func Check(path string) error {
+	dir, err := openBare(path)
+	if err != nil {
+		return err
+	}
+	defer dir.close()
+	_, err = dir.listStrays()
+	return err
+}
+
+// Protect keeps programs from locking local files in a mount point. It needs root, and is safe to
+// repeat. If the directory contains data, Protect leaves it alone and returns a [ContentsError].
+func Protect(path string) (Protection, error) {
+	dir, err := openBare(path)
+	if err != nil {
+		return Protection{}, err
+	}
+	defer dir.close()
+
+	strays, err := dir.listStrays()
+	if err != nil {
+		return Protection{}, err
+	}
+	if len(strays) == 0 && dir.isReadOnly() {
+		if dir.isPlaceholder() {
+			return Protection{Undo: "umount " + path}, nil
+		}
+		return Protection{}, nil
+	}
+
+	p := Protection{Undo: "chattr -i " + path}
+	flagErr := dir.makeImmutable(strays, &p)
+	if _, hasData := errors.AsType[*ContentsError](flagErr); hasData || flagErr == nil {
+		return p, flagErr
+	}
+
+	if dir.isCovered {
+		return p, ErrCovered
+	}
+	p.Undo = "umount " + path
+	if err := mountPlaceholder(path); err != nil {
+		return p, fmt.Errorf("make it immutable: %w; mount a read-only tmpfs on it: %w", flagErr, err)
+	}
+	return p, nil
+}
+
+// maxRounds limits how often makeImmutable starts over because a program has created another file.
+const maxRounds = 10
+
+// makeImmutable moves the given files aside, records that in p, and sets the immutable flag.
+func (d *bareDirectory) makeImmutable(strays []string, p *Protection) error {
+	for range maxRounds {
+		if len(strays) > 0 {
+			_ = d.setImmutable(false) // if the flag stays, moveAside fails
+			if err := d.moveAside(strays, p); err != nil {
+				return err
+			}
+		}
+		if err := d.setImmutable(true); err != nil {
+			return err
+		}
+
+		// Only a listing of the immutable directory is final.
+		var err error
+		strays, err = d.listStrays()
+		if err != nil || len(strays) == 0 {
+			return err
+		}
+	}
+	return errors.New("programs keep creating files in it")
+}

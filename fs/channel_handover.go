@@ -1,0 +1,84 @@
+package fs
+
+import (
+	"maps"
+
+	"github.com/lockfs/lockfs/fs/internal/feed"
+	"github.com/lockfs/lockfs/lockd/memory"
+)
+
+// Suspend has waited for the channels' workers, so no lock has a request in progress or queued.
+
+func (f *FS) exportFeed(file *feed.Feed) *FeedHandover {
+	x := &FeedHandover{ID: file.ID(), IsEnded: file.IsEnded(), Answers: file.UnreadAnswers()}
+	ch := f.channels.find(file)
+	if ch == nil {
+		return x
+	}
+
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	x.Channel = &ChannelHandover{Process: ch.process, Thread: ch.thread, Dirs: maps.Clone(ch.dirs)}
+	for tag, l := range ch.locks {
+		x.Channel.Locks = append(x.Channel.Locks, ChannelLockHandover{
+			Tag: tag, FileID: l.fileID, GID: l.gid, IsWritable: l.isWritable, HasFailedSet: l.hasFailedSet,
+		})
+	}
+	return x
+}
+
+func (r *requestFile) export() *RequestsHandover {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x := &RequestsHandover{Lines: r.lines}
+	if r.channel != nil && !r.channel.isEnded() {
+		x.FeedID = r.channel.feed.ID()
+	}
+	return x
+}
+
+// importRequestFile returns a descriptor that importChannels has yet to link to its channel.
+func (f *FS) importRequestFile(x *RequestsHandover, uid uint32) *requestFile {
+	r := &requestFile{ledger: f.host.Memory(), lines: x.Lines, charge: memory.Charge{UID: uid}}
+	r.ledger.Set(&r.charge, cap(r.lines.Start))
+	return r
+}
+
+// importChannels must follow rejoinFeeds, so that a loss still precedes the answer that it caused.
+func (f *FS) importChannels(files []FileHandover) {
+	for _, x := range files {
+		if file, ok := f.handles.get(x.ID).(*feed.Feed); ok {
+			f.importChannel(file, x)
+		}
+	}
+	for _, x := range files {
+		if x.Requests != nil {
+			ch := f.channels.find(f.findFeed(x.UID, x.Requests.FeedID))
+			ch.countDescriptor(1)
+			f.handles.get(x.ID).(*requestFile).channel = ch
+		}
+	}
+}
+
+func (f *FS) importChannel(file *feed.Feed, x FileHandover) {
+	for _, answer := range x.Feed.Answers {
+		file.Answer(answer)
+	}
+	if x.Feed.IsEnded {
+		file.End()
+	}
+	exported := x.Feed.Channel
+	if exported == nil {
+		return
+	}
+
+	ch := f.channels.add(f.newChannel(file, x.UID, exported.Process))
+	ch.thread = exported.Thread
+	for number, d := range exported.Dirs {
+		ch.dirs[number] = d
+		f.host.Memory().Add(ch.uid, d.size())
+	}
+	for _, l := range exported.Locks {
+		ch.locks[l.Tag] = &channelLock{fileID: l.FileID, gid: l.GID, isWritable: l.IsWritable, hasFailedSet: l.HasFailedSet}
+	}
+}

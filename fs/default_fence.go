@@ -1,0 +1,218 @@
+// This file tells the default fence what programs do with their descriptors, which decides whether a
+// holder is terminated when it loses its lock. See package roster.
+
+package fs
+
+import (
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/roster"
+)
+
+// guardedFS observes the requests of a mount whose host has the default fence.
+type guardedFS struct {
+	fuse.RawFileSystem
+	fs *FS
+}
+
+// withDefaultFence wraps the file system that the request loop is going to serve.
+func (f *FS) withDefaultFence(served fuse.RawFileSystem) fuse.RawFileSystem {
+	if !f.host.HasDefaultFence() {
+		return served
+	}
+	return guardedFS{served, f}
+}
+
+// guardedHandle returns the handle with the given ID if it is in the roster, and otherwise nil.
+func (f *FS) guardedHandle(id uint64) *handle {
+	if h, ok := f.handles.get(id).(*handle); ok && h.lock.IsInRoster() {
+		return h
+	}
+	return nil
+}
+
+// Open adds a descriptor to the roster before any process has it. It skips background opens, whose
+// programs must watch the descriptor to learn of the grant.
+func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if st := g.RawFileSystem.Open(cancel, in, out); st != fuse.OK {
+		return st
+	}
+	h, ok := g.fs.handles.get(out.Fh).(*handle)
+	if !ok || h.isPlaceholder() {
+		return fuse.OK
+	}
+
+	flags := [...]roster.Flags{roster.Readable, roster.Writable, roster.Readable | roster.Writable, 0}[in.Flags&syscall.O_ACCMODE]
+	isWatched := false
+	if nodeid.IsAlias(in.NodeId) {
+		a, _ := g.fs.aliases.Get(in.NodeId)
+		if a.Background {
+			return fuse.OK
+		}
+		flags |= roster.Alias
+		isWatched = a.FeedID != 0
+	} else if flags == roster.Writable && h.hasOwnMode() {
+		flags |= roster.GuardsValue
+	}
+	g.fs.host.GuardDescriptor(&h.lock, flags, isWatched)
+	h.lock.NoteResumed()
+
+	if !isWatched && h.isLost(0) { // lost before the guard could know of it
+		g.OpenFailed(in.NodeId, out.Fh)
+		return fuse.EIO
+	}
+	return fuse.OK
+}
+
+// OpenFailed implements conn's observer of undelivered replies.
+func (g guardedFS) OpenFailed(node, fh uint64) {
+	g.forget(fh)
+	g.fs.OpenFailed(node, fh)
+}
+
+func (g guardedFS) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
+	h := g.fs.guardedHandle(in.Fh)
+	g.RawFileSystem.Release(cancel, in) // first, because it drops byte ranges that refer to the record
+	if h != nil {
+		g.fs.host.ForgetDescriptor(&h.lock)
+	}
+}
+
+func (g guardedFS) forget(fh uint64) {
+	if h := g.fs.guardedHandle(fh); h != nil {
+		g.fs.host.ForgetDescriptor(&h.lock)
+	}
+}
+
+func (g guardedFS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+	if h := g.fs.guardedHandle(in.Fh); h != nil {
+		g.fs.host.RecordClose(&h.lock, in.Pid, mayBeOpener(h, in.Pid))
+	}
+	return g.RawFileSystem.Flush(cancel, in)
+}
+
+// mayBeOpener reports whether a thread may belong to the process that opened h.
+func mayBeOpener(h *handle, thread uint32) bool {
+	if thread == h.lock.Opener {
+		return true
+	}
+	opener := process.Tgid(h.lock.Opener)
+	return opener == 0 || opener == process.Tgid(thread)
+}
+
+func (g guardedFS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+	if h := g.fs.guardedHandle(in.Fh); h != nil {
+		h.lock.SetUse(roster.Written)
+	}
+	return g.RawFileSystem.Write(cancel, in, data)
+}
+
+func (g guardedFS) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
+	return g.setLock(in, func() fuse.Status { return g.RawFileSystem.SetLk(cancel, in) })
+}
+
+func (g guardedFS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
+	return g.setLock(in, func() fuse.Status { return g.RawFileSystem.SetLkw(cancel, in) })
+}
+
+func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Status {
+	h := g.fs.guardedHandle(in.Fh)
+	switch {
+	case h == nil:
+		return request()
+	case in.LkFlags&fuse.LK_FLOCK == 0:
+		return g.setRange(h, in, request)
+	case in.Lk.Typ == syscall.F_UNLCK:
+		return request()
+	}
+
+	h.lock.SetRequester(in.Pid)
+	h.lock.ClearUse(roster.GuardsValue)
+	h.lock.SetUse(roster.Waiting)
+	defer h.lock.ClearUse(roster.Waiting)
+	if in.Pid == h.lock.Opener {
+		defer h.lock.NoteResumed()
+	}
+	return request()
+}
+
+func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status) fuse.Status {
+	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End, PID: in.Lk.Pid}
+	if in.Lk.Typ == syscall.F_UNLCK {
+		g.fs.host.UnguardRange(h.ino, r) // first, because the unlock waits for a quorum
+		return request()
+	}
+	if st := request(); st != fuse.OK {
+		return st
+	}
+
+	if r.Write {
+		r.OFD = process.WaitsForOFD(in.Pid)
+		h.lock.ClearUse(roster.GuardsValue)
+	}
+	g.fs.host.GuardRange(&h.lock, h.ino, r)
+	_, err := h.checkRanges(in.Owner)
+	if err != nil {
+		g.fs.host.UnguardRange(h.ino, r) // lost before the guard could know of it
+	}
+	return status(err, rangeCall)
+}
+
+// Ioctl counts a program that uses the ioctls as one that watches its lock. The packages and libdlm
+// start to poll only when their caller asks about a loss.
+func (g guardedFS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
+	if h := g.fs.guardedHandle(in.Fh); h != nil {
+		switch in.Cmd {
+		case ioc.CmdRequest, ioc.CmdConvert, ioc.CmdNotice:
+			g.fs.host.AddWatcher(&h.lock, in.Pid)
+		case ioc.CmdLease:
+			g.noteLeaseReader(h, in.Pid, payload)
+		}
+	}
+	return g.RawFileSystem.Ioctl(cancel, in, payload, out, reply)
+}
+
+func (g guardedFS) noteLeaseReader(h *handle, thread uint32, payload []byte) {
+	l, err := ioc.DecodeLease(payload)
+	switch {
+	case err != nil:
+	case l.Grace == ioc.IgnoresLoss:
+		h.lock.SetUse(roster.IgnoresLoss)
+	case l.Grace == ioc.NoGrace:
+		g.fs.host.RemoveWatcher(&h.lock, thread)
+	default:
+		g.fs.host.AddWatcher(&h.lock, thread)
+	}
+}
+
+// NotePriorityPoll implements [conn.PriorityObserver].
+func (f *FS) NotePriorityPoll(fh uint64, thread uint32) {
+	if h := f.guardedHandle(fh); h != nil {
+		f.host.AddWatcher(&h.lock, thread)
+	}
+}
+
+// guardImportedHandles adds the descriptors to the roster that a daemon without the default fence has
+// handed over. That daemon did not record who watches a lock, so only flock(2) users are terminated.
+func (f *FS) guardImportedHandles() {
+	if !f.host.HasDefaultFence() {
+		return
+	}
+	for _, file := range f.handles.all() {
+		h, ok := file.(*handle)
+		if !ok || h.isPlaceholder() || h.isOfChannel() || h.lock.IsInRoster() {
+			continue
+		}
+		flags := roster.OpenerClosed
+		if h.hasOwnMode() || h.pollKey() != 0 {
+			flags |= roster.IgnoresLoss
+		}
+		f.host.GuardDescriptor(&h.lock, flags, false)
+	}
+}

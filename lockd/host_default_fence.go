@@ -1,0 +1,188 @@
+// This file connects locks to the default fence, which terminates a holder that cannot notice a loss.
+// Package holders has the rules, and package roster the memory that the guard reads.
+
+package lockd
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/internal/holders"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/roster"
+)
+
+// DefaultGuard is implemented by a Guard that also enforces the default fence.
+type DefaultGuard = holders.DefaultGuard
+
+// HasDefaultFence reports whether this host terminates holders by default. If not, callers can skip
+// the other methods in this file.
+func (h *Host) HasDefaultFence() bool { return h.holders.HasDefaultFence() }
+
+// UnrecordedCount returns how many descriptors and locks the default fence has missed for lack of
+// shared memory.
+func (h *Host) UnrecordedCount() uint64 { return h.holders.Unrecorded() }
+
+// GuardDescriptor puts l's current and future locks under the default fence, until ForgetDescriptor.
+// Call it before the open is answered, and check for a loss afterwards. Set isWatched if the process
+// that requested the lock is going to be told of a loss.
+func (h *Host) GuardDescriptor(l *Lock, flags roster.Flags, isWatched bool) {
+	opener := h.ProcessOf(l, l.Opener) // the thread may not last as long as its process
+	group := process.Group(opener)
+	h.mu.Lock()
+	defer h.unlock()
+	if l.hasPromisedToStop() {
+		flags |= roster.Promised
+	}
+	h.holders.AddFile(&l.records, roster.Copy[roster.File]{Flags: flags, Data: roster.File{
+		ID: roster.FileID{Dev: l.File.Dev, Node: l.File.Ino, Opened: l.Opened}, UID: l.OpenerUID, Opener: opener, Group: group,
+	}})
+	hasGrace := l.rare != nil && l.rare.grace != 0
+	if isWatched || hasGrace || l.entry.Task != 0 {
+		h.holders.AddWatcher(&l.records, l.tgid)
+	}
+	h.guardLock(l)
+}
+
+// shortUse is how soon an opener must close its descriptor for RecordClose not to look at /proc. If it
+// has forked in that time, the child's start time identifies the file.
+const shortUse = time.Millisecond
+
+// RecordClose records that a thread is closing a descriptor of l. Call it before the close is
+// answered: the thread may be exiting, and after that nothing connects its children with the file.
+func (h *Host) RecordClose(l *Lock, thread uint32, isOpener bool) {
+	file := l.records.File()
+	if file == nil {
+		return
+	}
+	if isOpener {
+		file.Set(roster.OpenerClosed)
+	}
+	now := boottime.Now()
+	file.Data.ClosedAt = now
+	if isOpener && now-file.Data.ResumedAt < shortUse {
+		return
+	}
+	children := process.ChildrenOfThread(thread)
+	if len(children) == 0 {
+		return
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	heirs := slices.Clone(children[max(0, len(children)-len(file.Data.Heirs)):])
+	slices.Reverse(heirs)
+	for _, pid := range file.Data.Heirs {
+		if process.Exists(pid) && !slices.Contains(heirs, pid) {
+			heirs = append(heirs, pid)
+		}
+	}
+	copy(file.Data.Heirs[:], heirs)
+}
+
+// ForgetDescriptor records that no process has l's descriptor anymore.
+func (h *Host) ForgetDescriptor(l *Lock) {
+	if l.records.File() == nil {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.holders.RemoveFile(&l.records)
+}
+
+// guardLock brings the roster up to date after l's mode or persistence has changed. A persistent lock
+// outlives a loss, so it has no next holder to protect.
+func (h *Host) guardLock(l *Lock) {
+	if l.records.File() == nil || l.Mode() == queue.None {
+		return
+	}
+	held := holders.HeldLock{Ino: l.entry.Ino, Mode: l.Mode(), Token: l.Token(), PID: l.tgid, Since: time.Duration(l.entry.Since)}
+	if l.entry.IsPersistent() {
+		held.Mode = queue.None
+	}
+	h.holders.Guard(&l.records, held)
+}
+
+// guardAllLocks applies a change of the opt-out to the locks that are held.
+func (h *Host) guardAllLocks() {
+	if !h.HasDefaultFence() {
+		return
+	}
+	for t := range h.table.AllLocks() {
+		h.guardLock(t.User.(*Lock))
+	}
+	h.holders.RecheckRanges()
+}
+
+// AddWatcher records that a thread's process would notice the loss of l. The default fence spares
+// l's holders for as long as that process lives.
+func (h *Host) AddWatcher(l *Lock, thread uint32) {
+	pid := h.ProcessOf(l, thread)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.holders.AddWatcher(&l.records, pid)
+}
+
+// RemoveWatcher undoes AddWatcher.
+func (h *Host) RemoveWatcher(l *Lock, thread uint32) {
+	pid := h.ProcessOf(l, thread)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.holders.RemoveWatcher(&l.records, pid)
+}
+
+// GuardRange records a byte range that was just granted through l's descriptor. It blocks while the
+// holders of lost ranges that it overlaps are terminated. Check for a loss afterwards.
+func (h *Host) GuardRange(l *Lock, ino uint64, r Range) {
+	span := roster.Span{Start: r.Start, End: r.End}
+	if n := h.View().Node(ino); n != nil {
+		h.holders.EvictRangeConflicts(n, span, r.PID)
+	}
+	if !r.Write {
+		h.UnguardRange(ino, r)
+		return
+	}
+	held := holders.HeldLock{PID: r.PID, Since: h.Now(), Span: span}
+	if !r.OFD {
+		held.Flags = roster.OfProcess
+	}
+	h.mu.Lock()
+	defer h.unlock()
+	h.holders.GuardRanges(holders.RangeOwner{Ino: ino, Owner: r.Owner}, &l.records, held)
+}
+
+// UnguardRange records that a byte range is about to be unlocked.
+func (h *Host) UnguardRange(ino uint64, r Range) {
+	h.mu.Lock()
+	defer h.unlock()
+	h.holders.UnguardRange(holders.RangeOwner{Ino: ino, Owner: r.Owner}, r.Start, r.End)
+}
+
+// mustDelayGrant reports whether granting l in the given mode involves the guard.
+func (h *Host) mustDelayGrant(l *Lock, mode queue.Mode) bool {
+	return h.needsGuard(l, mode) || h.holders.HasStaleConflict(l.entry.Ino, mode)
+}
+
+// grantAfterEviction terminates the holders of the lost locks that a newly granted lock conflicts
+// with, in the background, and then completes the grant. It cannot be withdrawn in the meantime.
+func (h *Host) grantAfterEviction(l *Lock, isConversion bool) {
+	w := l.wait
+	if !h.delayGrant(l) {
+		return
+	}
+	// The opener stands for the requester, as a script does for its `flock 9`.
+	next := cmp.Or(h.processes().Tgid(l.Opener), l.tgid)
+	h.holders.EvictConflicts(l.entry.Ino, l.entry.Mode, next, func() {
+		switch {
+		case l.wait != w: // released or lost meanwhile
+		case h.needsGuard(l, l.entry.Mode):
+			h.fenceGrant(l, isConversion)
+		default:
+			h.finishGrant(l, isConversion)
+			h.table.NotifyBlocking(&l.entry) // blocking notices were suppressed meanwhile
+		}
+	})
+}

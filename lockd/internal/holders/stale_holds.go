@@ -1,0 +1,215 @@
+// This file postpones the default fence on a cluster's only host. Nobody else can grant a lock there,
+// so the holder of a lost lock keeps running until this host is about to grant a conflicting one. A
+// laptop that wakes up therefore terminates nobody.
+
+package holders
+
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/roster"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// A staleHold is a lost lock whose holder may still be running.
+type staleHold struct {
+	record  *HoldRecord
+	owner   *Entry        // nil if no descriptor of this daemon refers to it
+	places  []place       // where it is in the index
+	evicted chan struct{} // closed when the holder is dead; nil until it is being terminated
+}
+
+// A place is a name in the tree, and the way in which a lock applies to it.
+type place struct {
+	name uint64
+	kind placeKind
+}
+
+type placeKind uint8
+
+const (
+	onResource placeKind = iota
+	belowDirectory
+	onRanges
+)
+
+// staleHolds indexes the stale holds, so that a request is checked in time proportional to its depth.
+type staleHolds struct {
+	byRecord map[*HoldRecord]*staleHold
+	byPlace  map[place]map[*staleHold]bool
+}
+
+// nameOf hashes a node's directory and name with FNV-1a.
+func nameOf(n *state.Node) uint64 {
+	const offset, prime = 14695981039346656037, 1099511628211
+	hash := (offset ^ n.Parent) * prime
+	for i := range len(n.Name) {
+		hash = (hash ^ uint64(n.Name[i])) * prime
+	}
+	return hash
+}
+
+func (s *staleHolds) add(v *state.View, record *HoldRecord, owner *Entry) {
+	x := &staleHold{record: record, owner: owner}
+	if record.Flags().Has(roster.Ranges) {
+		x.places = []place{{record.Data.Name, onRanges}}
+	} else {
+		x.places = []place{{record.Data.Name, onResource}}
+		for dir := v.Node(record.Data.Parent); dir != nil; dir = v.Node(dir.Parent) {
+			x.places = append(x.places, place{nameOf(dir), belowDirectory})
+		}
+	}
+
+	s.byRecord[record] = x
+	for _, p := range x.places {
+		if s.byPlace[p] == nil {
+			s.byPlace[p] = map[*staleHold]bool{}
+		}
+		s.byPlace[p][x] = true
+	}
+}
+
+func (s *staleHolds) remove(x *staleHold) {
+	if x.owner != nil {
+		s.detach(x.owner)
+	}
+	delete(s.byRecord, x.record)
+	for _, p := range x.places {
+		delete(s.byPlace[p], x)
+		if len(s.byPlace[p]) == 0 {
+			delete(s.byPlace, p)
+		}
+	}
+}
+
+// detach makes e's stale hold independent of e.
+func (s *staleHolds) detach(e *Entry) {
+	s.byRecord[e.hold].owner = nil
+	e.hold = nil
+}
+
+// findConflicts returns the stale holds that a lock on ino would conflict with.
+func (s *staleHolds) findConflicts(v *state.View, ino uint64, mode queue.Mode) (found []*staleHold) {
+	if len(s.byRecord) == 0 {
+		return nil
+	}
+	n := v.Node(ino)
+	if n == nil {
+		return nil
+	}
+	collect := func(p place, wanted queue.Mode) {
+		for x := range s.byPlace[p] {
+			held := x.record.Data.Mode
+			if p.kind == belowDirectory {
+				held = held.Intent()
+			}
+			if !queue.Compatible(held, wanted) {
+				found = append(found, x)
+			}
+		}
+	}
+	collect(place{nameOf(n), onResource}, mode)
+	collect(place{nameOf(n), belowDirectory}, mode)
+	for dir := v.Node(n.Parent); dir != nil; dir = v.Node(dir.Parent) {
+		collect(place{nameOf(dir), onResource}, mode.Intent())
+	}
+	return found
+}
+
+// forgetStale handles the unlock or close of a lost lock. Its holder need not be terminated anymore.
+func (r *Registry) forgetStale(e *Entry) {
+	x := r.stale.byRecord[e.hold]
+	r.stale.detach(e)
+	if x.evicted == nil {
+		r.stale.remove(x)
+		roster.Remove(r.roster, x.record)
+	}
+}
+
+// ApplyOptOut forgets the lost locks on a node and below it, if the node has opted out.
+func (r *Registry) ApplyOptOut(ino uint64) {
+	r.host.AssertHeld()
+	v := r.host.View()
+	n := v.Node(ino)
+	if n == nil {
+		return
+	}
+	if value, _ := n.Xattr(state.XattrFence); string(value) != state.FenceOptOut {
+		return
+	}
+	for record, x := range r.stale.byRecord {
+		isCovered := record.Data.Name == nameOf(n)
+		for dir := v.Node(record.Data.Parent); dir != nil && !isCovered; dir = v.Node(dir.Parent) {
+			isCovered = dir.Ino == ino
+		}
+		if isCovered && x.evicted == nil {
+			r.stale.remove(x)
+			roster.Remove(r.roster, record)
+		}
+	}
+}
+
+// HasStaleConflict reports whether a lock must not be granted before EvictConflicts has finished.
+func (r *Registry) HasStaleConflict(ino uint64, mode queue.Mode) bool {
+	r.host.AssertHeld()
+	return len(r.stale.findConflicts(r.host.View(), ino, mode)) > 0
+}
+
+// EvictConflicts terminates the holders of the lost locks that a lock on ino would conflict with,
+// except for the next holder's own process. It then calls grant, under the mutex.
+func (r *Registry) EvictConflicts(ino uint64, mode queue.Mode, next uint32, grant func()) {
+	r.host.AssertHeld()
+	all := r.evict(r.stale.findConflicts(r.host.View(), ino, mode), next, 0)
+	r.goTask(func() {
+		r.awaitEvictions(all)
+		r.lockAndUpdateTime()
+		defer r.host.Unlock()
+		grant()
+	})
+}
+
+// evict starts terminating the given holders, and returns a channel for each that is closed when it
+// is dead or one session TTL has passed.
+func (r *Registry) evict(holds []*staleHold, next uint32, flags roster.Flags) (all []chan struct{}) {
+	for _, x := range holds {
+		if x.evicted == nil {
+			x.evicted = make(chan struct{})
+			x.record.Data.Successor = next
+			x.record.Set(roster.Due | flags)
+			r.goTask(func() { r.finishEviction(x) })
+		}
+		all = append(all, x.evicted)
+	}
+	return all
+}
+
+func (r *Registry) finishEviction(x *staleHold) {
+	select {
+	case <-r.defaultGuard.AwaitIdle(x.record):
+	case <-r.cfg.Stopped:
+	case <-time.After(r.host.SessionTTL()):
+		r.cfg.Logger.Error(notExitedMessage, "pid", x.record.Data.PID, "why", x.record.Data.Cause.String())
+	}
+	r.host.Lock()
+	defer r.host.Unlock()
+	r.stale.remove(x)
+	roster.Remove(r.roster, x.record)
+	close(x.evicted)
+}
+
+func (r *Registry) awaitEvictions(all []chan struct{}) {
+	for _, evicted := range all {
+		select {
+		case <-evicted:
+		case <-r.cfg.Stopped:
+		}
+	}
+}
+
+// evictAll kills the holders of all lost locks.
+func (r *Registry) evictAll() {
+	for _, x := range r.stale.byRecord {
+		r.evict([]*staleHold{x}, 0, roster.Urgent)
+	}
+}

@@ -1,0 +1,40 @@
+// This file lets package fs tell the default fence how a descriptor is used. The methods take no
+// mutex, and do nothing before Host.GuardDescriptor.
+
+package lockd
+
+import (
+	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/roster"
+)
+
+// IsInRoster reports whether Host.GuardDescriptor has been called, here or before a reload.
+func (l *Lock) IsInRoster() bool { return l.records.File() != nil }
+
+// SetUse sets flags of the descriptor's record.
+func (l *Lock) SetUse(flags roster.Flags) {
+	if file := l.records.File(); file != nil {
+		file.Set(flags)
+	}
+}
+
+// ClearUse clears flags of the descriptor's record.
+func (l *Lock) ClearUse(flags roster.Flags) {
+	if file := l.records.File(); file != nil {
+		file.Clear(flags)
+	}
+}
+
+// SetRequester records the thread that is calling flock(2). Its process has the descriptor.
+func (l *Lock) SetRequester(thread uint32) {
+	if file := l.records.File(); file != nil {
+		file.Data.Requester = thread
+	}
+}
+
+// NoteResumed records that the opener's open or flock(2) is returning.
+func (l *Lock) NoteResumed() {
+	if file := l.records.File(); file != nil {
+		file.Data.ResumedAt = boottime.Now()
+	}
+}

@@ -1,0 +1,83 @@
+package recipes
+
+import (
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+// This file checks how `lockfs register` and `lockfs watch` treat directories of keys, also during
+// a rolling upgrade.
+
+const printSetting = "getfattr --absolute-names --only-values -n user.lockfs.ephemeral /locks/web"
+
+func TestMembersValueGoesWithItsProcess(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.run("mkdir /locks/web; echo kept >/locks/web/setting")
+	term.exits(65, "lockfs register /locks/web/setting 1")
+	term.prints("grep -o valid=. /locks/web/setting@nl,status", "valid=1\n")
+
+	term.start("first", "exec lockfs register /locks/web/a 1")
+	term.awaitMembers("a=1")
+	term.prints(printSetting, "keys")
+	term.start("second", "exec lockfs register /locks/web/a 2")
+	term.awaitOutput("second", "the name is taken")
+	term.run("kill -9 $(sed -n 's/^held.* pid=\\([0-9]*\\).*/\\1/p' /locks/web/a@nl,status) ${pid[first]}")
+	term.awaitMembers("a=2")
+	term.run("kill ${pid[second]}")
+	term.awaitExit("second", 0)
+	term.await(`test "$(ls /locks/web)" = setting`)
+	term.prints("cat /locks/web/setting", "kept\n")
+}
+
+func TestWatchTakesAKeyForItsFile(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.start("watch", "exec lockfs watch --json /locks/web/web:1")
+	term.awaitOutput("watch", "[]")
+	term.start("member", "exec lockfs register /locks/web/web:1 address")
+	term.awaitOutput("watch", "address")
+	term.prints("grep -v ^lockfs: watch.out", "[]\n"+`[{"name":"web:1","value":"address"}]`+"\n")
+	term.run("kill ${pid[watch]} ${pid[member]}")
+}
+
+func TestRegisterAndWatchAtFormatLevel5(t *testing.T) {
+	t.Parallel()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
+	d.PrepareOldCluster(5)
+	d.Start()
+	term := openTerminal(t, d, newWorkDirectory(t))
+	term.exits(1, "stat /locks/.lock@nl,level=6")
+
+	term.start("watch", "exec lockfs watch --members /locks/web")
+	term.start("first", "exec lockfs register /locks/web/a 1")
+	term.awaitOutput("watch", "a 1")
+	term.prints(printSetting, "1")
+	term.start("second", "exec lockfs register /locks/web/a 2")
+	term.await("grep -q waiters=1 /locks/web/a@nl,status")
+	term.run("kill ${pid[first]}")
+	term.awaitOutput("watch", "a 2")
+	term.run("kill ${pid[second]} ${pid[watch]}")
+	term.awaitExit("second", 0)
+	term.await(`test -z "$(ls /locks/web)"`)
+
+	term.run("mkdir /locks/settings; echo 1 >/locks/settings/a")
+	term.exits(65, "lockfs register /locks/settings/a 2")
+}
+
+func TestWatchOnADaemonOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.Last.BuildProgram(t)})
+	d.Start()
+	term := openTerminal(t, d, newWorkDirectory(t))
+	term.run("mkdir /locks/settings; echo db1 >/locks/settings/host")
+	term.start("watch", "exec "+harness.Binary()+" watch /locks/settings/host")
+	term.awaitOutput("watch", "host db1")
+	mustContain(t, term.exits(69, harness.Binary()+" watch /locks/settings 2>&1"), "the daemon is too old")
+	term.start("member", "exec "+harness.Binary()+" register /locks/web/a 1")
+	term.awaitOutput("member", "the daemon is older than this program")
+	term.run("kill ${pid[watch]} ${pid[member]}")
+}

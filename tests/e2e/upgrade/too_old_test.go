@@ -1,0 +1,125 @@
+package upgrade
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+const upgradeFirst = "upgrade to 0.12 first"
+
+// holdLock locks a file on a host. The returned function checks that the lock is still held.
+func holdLock(t *testing.T, d *harness.Daemon) (mustHold func()) {
+	holder := d.Shell(t)
+	token := holder.MustRun("exec 9<>$M/x && $BIN token 9")
+	return func() {
+		t.Helper()
+		if got := holder.MustRun("$BIN value 9 --set held && $BIN token 9"); got != token {
+			t.Fatalf("the token is %q, and was %q", got, token)
+		}
+	}
+}
+
+func mustRefuseStart(t *testing.T, d *harness.Daemon, want string) {
+	t.Helper()
+	if r := d.MustRefuse(); r.Code != 65 || !strings.Contains(r.Out, want) {
+		t.Errorf("the daemon exits with %d, want 65 and %q:\n%s", r.Code, want, r.Out)
+	}
+}
+
+// mustRefuseReload reloads a daemon into the given binary, and expects the old daemon to stay.
+func mustRefuseReload(t *testing.T, d *harness.Daemon, program, want string) {
+	t.Helper()
+	logged := len(d.Log())
+	d.SetProgram(program)
+	before, _ := d.LaunchTakeOver()
+	if code := d.WaitExit(exitTime); code != 65 || !strings.Contains(d.Log()[logged:], want) {
+		t.Errorf("the new daemon exits with %d, want 65 and %q:\n%s", code, want, d.Log()[logged:])
+	}
+	d.SwitchTo(before)
+}
+
+// TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease tries every shortcut from 0.11 to this
+// version, and then takes the way that the refusals name. One lock is held throughout.
+func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
+	t.Parallel()
+	tooOld, last := released.TooOld.BuildProgram(t), released.Last.BuildProgram(t)
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3})
+	a, b, third, fourth := c.Hosts[0], c.Hosts[1], c.Hosts[2], c.Hosts[3]
+	for _, d := range c.Hosts[:3] {
+		d.SetProgram(tooOld)
+	}
+	startTogether(c, c.Hosts[:3])
+	mustHold := holdLock(t, a)
+
+	t.Log("a reload from the old version")
+	mustRefuseReload(t, a, "", upgradeFirst)
+	mustHold()
+
+	t.Log("a new host")
+	mustRefuseStart(t, fourth, upgradeFirst)
+	if host := a.HostStatus("d"); len(host) > 0 {
+		t.Errorf("the refused host has become a member: %v", host)
+	}
+	mustHold()
+
+	t.Log("a member that restarts")
+	stop(t, b)
+	b.SetProgram("")
+	mustRefuseStart(t, b, "a (0.11.0), c (0.11.0); "+upgradeFirst)
+	b.SetProgram(last)
+	b.Start()
+	mustHold()
+
+	t.Log("a reload from the last release, while one host is left behind")
+	a.SetProgram(last)
+	a.TakeOver()
+	mustRefuseReload(t, a, "", ": c (0.11.0); "+upgradeFirst)
+	mustHold()
+
+	t.Log("the same while that host is stopped")
+	stop(t, third)
+	mustRefuseReload(t, a, "", ": c (0.11.0); "+upgradeFirst)
+	third.SetProgram(last)
+	third.Start()
+	for _, d := range c.Hosts[:3] {
+		d.MustRunScript(t, "flock $M/barrier true") // the host has seen the others' versions
+		d.SetProgram("")
+		d.TakeOver()
+		mustHold()
+	}
+
+	t.Log("the old version can neither come back nor take over")
+	mustRefuseReload(t, a, tooOld, "downgrade to 0.12 first")
+	stop(t, third)
+	third.SetProgram(tooOld)
+	mustRefuseStart(t, third, upgradeFirst)
+	fourth.Start()
+	mustHold()
+}
+
+// TestStoppedClusterOfTooOldAVersionStarts leaves one host behind, which the others still list with
+// its old version.
+func TestStoppedClusterOfTooOldAVersionStarts(t *testing.T) {
+	t.Parallel()
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, TTL: 3 * time.Second})
+	startRelease(t, c, released.TooOld)
+	c.Hosts[0].MustRunScript(t, "echo kept >$M/value")
+	for _, d := range c.Hosts {
+		d.Kill()
+	}
+
+	upgraded, leftBehind := c.Hosts[:2], c.Hosts[2]
+	for _, d := range upgraded {
+		d.SetProgram("")
+	}
+	startTogether(c, upgraded)
+	upgraded[1].TakeOver()
+	mustRefuseStart(t, leftBehind, upgradeFirst)
+	leftBehind.SetProgram("")
+	leftBehind.Start()
+	leftBehind.MustRunScript(t, "flock $M/value grep -x kept $M/value")
+}

@@ -1,0 +1,162 @@
+package values
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/support/actor"
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+// generatorSetUp defines a generator that prints a, b and c through a child, a built-in command and a
+// subshell. Before the last one, it waits in `pause`. halfway shows the value at that point.
+const generatorSetUp = `mkfifo $TMP/paused $TMP/resume
+	echo 'env echo a; echo b; echo $$ >$TMP/paused; read -r _ <$TMP/resume; (echo c)' >$TMP/generate
+	halfway() { read -r generator <$TMP/paused; cat f; }
+	resume() { echo >$TMP/resume; }
+	`
+
+// redirections are ways to run the generator with its output in f.
+var redirections = map[string]string{
+	"bash":    `bash -c 'sh $TMP/generate >f; true'`,
+	"dash":    `dash -c 'sh $TMP/generate >f; true'`,
+	"BusyBox": `busybox sh -c 'busybox sh $TMP/generate >f; true'`,
+	"group":   `dash -c '{ env true; sh $TMP/generate; env true; } >f 2>&1'`,
+	"held":    `flock f dash -c 'sh $TMP/generate >f@pw,held; true'`,
+	"orphan":  `bash -c '(sh $TMP/generate &) >f'`,
+	"Python": `python3 -c 'import os, subprocess
+with open("f", "w") as file: subprocess.run(["sh", os.environ["TMP"] + "/generate"], stdout=file)'`,
+	"Python that closes first": `python3 -c 'import os, subprocess
+with open("f", "w") as file: child = subprocess.Popen(["sh", os.environ["TMP"] + "/generate"], stdout=file)
+child.wait()'`,
+	"Python that runs another program": `python3 -c 'import os
+os.dup2(os.open("f", os.O_WRONLY | os.O_TRUNC), 1)
+os.execvp("sh", ["sh", os.environ["TMP"] + "/generate"])'`,
+}
+
+func TestRedirectionPublishesAllOrNothing(t *testing.T) {
+	fixture.NeedPrograms(t, "dash", "busybox")
+	const check = `wait $! || true; cat f@pr; valid f`
+	var scripts []script
+	for name, command := range redirections {
+		start := generatorSetUp + command + " & halfway; "
+		scripts = append(scripts,
+			script{name, start + "resume; " + check, "old=value a b c valid=1"},
+			script{name + ", killed", start + "kill $generator; " + check, "old=value old=value valid=0"})
+	}
+	runScripts(t, scripts)
+}
+
+func TestWhatEndsARedirection(t *testing.T) {
+	fixture.NeedPrograms(t, "dash")
+	const check = `; cat f; valid f`
+	runScripts(t, []script{
+		{"killed before its output", `dash -c 'sh -c "kill \$\$" >f; true'` + check, "old=value valid=0"},
+		{"killed command that has printed nothing",
+			`{ echo a; sh -c 'kill $$' || true; echo c; } >f || echo failed` + check, "failed old=value valid=0"},
+		{"killed command in a new file",
+			`{ sh -c 'kill $$' || true; echo c; } >g || echo failed; cat g`, "failed"},
+		{"killed helper of an empty lock", `(sh -c 'kill $$' || true) 9>g; valid g`, "valid=1"},
+		{"killed helper after flock", `{ flock 1; echo a; sh -c 'kill $$' || true; echo b; } >f` + check, "a b valid=1"},
+		{"SIGPIPE", `{ env --default-signal=PIPE yes | head -n 1 || true; } >f 2>&1` + check, "y valid=1"},
+		{"error", `sh -c 'echo a; exit 1' >f || true` + check, "a valid=1"},
+		{"pipe into tee", generatorSetUp + `sh $TMP/generate | tee f >/dev/null & halfway; resume; wait` + check,
+			"old=value a b c valid=1"},
+		{"open descriptor", `exec 9>f; echo a >&9; cat f; echo b >&9; exec 9>&-` + check, "old=value a b valid=1"},
+		{"fsync", `exec 9>f; echo a | dd conv=fsync status=none >&9` + check, "a valid=1"},
+		{"flock", `exec 9>f; flock 9; echo a >&9` + check, "a valid=1"},
+		{"alias", `exec 9>f@pw; echo a >&9` + check, "a valid=1"},
+		{"append", `exec 9>>f; echo a >&9` + check, "old=value a valid=1"},
+	})
+}
+
+// Only a commit that happens during close(2) can make it fail. Here, the commit conflicts with a write
+// in the posix view.
+func TestLastCloseWaitsForTheCommit(t *testing.T) {
+	closeAfter := func(name, statements string) script {
+		return script{name, `python3 -c 'import errno, os, subprocess
+fd = os.open("f", os.O_WRONLY | os.O_TRUNC)
+` + statements + `
+with open(os.environ["POSIX"] + "/f", "a") as other: other.write("more")
+try: os.close(fd)
+except OSError as error: print(errno.errorcode[error.errno])'`, "ESTALE"}
+	}
+	runScripts(t, []script{
+		closeAfter("truncation", `pass`),
+		{"lost lock", `python3 -c 'import errno, os
+lock = os.open("f@ex", os.O_RDONLY)
+fd = os.open("f@pw,held", os.O_WRONLY | os.O_TRUNC)
+os.close(lock)
+try: os.close(fd)
+except OSError as error: print(errno.errorcode[error.errno])'`, "EIO"},
+		closeAfter("write", `os.write(fd, b"a")`),
+		closeAfter("write of a child", `subprocess.run(["echo", "a"], stdout=fd)`),
+		closeAfter("next to a reader", `reader = open("f")`),
+		closeAfter("next to another child", `child = subprocess.Popen("cat", stdin=subprocess.PIPE)`),
+		closeAfter("next to a child that has yet to exec", `os.write(fd, b"a")
+source, sink = os.pipe()
+if os.fork() == 0:
+    os.close(sink)
+    os.read(source, 1)
+    os._exit(0)`),
+	})
+}
+
+func TestRedirectionLastsThroughAReload(t *testing.T) {
+	d := harness.Start(t, "lock")
+	s := d.Shell(t)
+	// After the reload, the shell that has opened the file is gone, and its two jobs are unrelated.
+	s.MustRun(`export TMP=$T; cd $M; echo old >f; mkfifo $TMP/first
+		` + generatorSetUp + `bash -c '{ sh $TMP/generate & read -r _ <$TMP/first & } >f'; halfway`)
+	d.TakeOver()
+	const endFirstJob = `echo >$TMP/first; `
+	if got := s.MustRun(endFirstJob + `cat f; resume; cat f@pr`); got != "old\na\nb\nc\n" {
+		t.Errorf("the values before and after the generator's end = %q, want the old and the new one", got)
+	}
+}
+
+func TestWritesFailWithoutAQuorum(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Views: []string{"lock"}, TTL: 4 * time.Second})
+	voter, host := c.Hosts[0], c.Hosts[1]
+	steps := map[string][]string{
+		"write":    {"open f wronly,trunc write", "write f new"},
+		"append":   {"open f wronly,append append", "write f new"},
+		"alias":    {"open f wronly alias@pw", "write f new"},
+		"truncate": {"open lock rdwr truncate", "open f wronly,trunc truncate@pw,held"},
+		"close":    {"open f wronly,trunc close", "close f"},
+	}
+	actors := map[string]*actor.Actor{}
+	for name, calls := range steps {
+		actors[name] = actor.Start(t, host.LockMount)
+		actors[name].MustReturn("ok", "open f wronly,creat "+name, "write f old", "close f", calls[0])
+	}
+
+	voter.Kill()
+	time.Sleep(100 * time.Millisecond) // an open's proof of the quorum covers writes for up to that long
+	for name, calls := range steps {
+		actors[name].StartCall(calls[1])
+	}
+	for name, calls := range steps {
+		if got := actors[name].WaitResult(); !strings.Contains(got, "EIO") {
+			t.Errorf("without a quorum, %q returns %s, want EIO", calls, got)
+		}
+	}
+}
+
+func TestTruncationSetsTheTime(t *testing.T) {
+	const setUp = `touch -d 2001-01-01 empty $TMP/old
+		year() { date -r $1 +%Y; }
+		is_recent() { until [ $(year $1) != 2001 ]; do sleep 0.02; done; }
+		`
+	runScripts(t, []script{
+		{"file with a value", setUp + `touch -d 2001-01-01 f; : >f; test $(year f) != 2001`, ""},
+		{"file without a value", setUp + `: >empty; is_recent empty`, ""},
+		{"under a lock", setUp + `flock empty sh -c ': >empty@pw,held'; is_recent empty`, ""},
+		// A rename sends the announcement that is still pending.
+		{"explicit time afterwards", setUp + `: >empty; : >empty; touch -d 2001-01-01 empty; mv empty g; year g`, "2001"},
+		{"copy of a time", setUp + `cp -p $TMP/old empty; mv empty g; year g`, "2001"},
+		{"append", setUp + `: >>empty; mv empty g; year g`, "2001"},
+	})
+}

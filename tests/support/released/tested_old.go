@@ -1,5 +1,0 @@
-//go:build oldreleases
-
-package released
-
-func init() { Tested = Select(All) }
