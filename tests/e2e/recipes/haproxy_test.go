@@ -19,6 +19,7 @@ func (s *webSite) startHAProxy(work string) {
 	term.install("write-backend", here.Replace(readFile(s.t, haproxyRecipe+"write-backend")))
 	term.start("haproxy", "exec haproxy -W -f $PWD/haproxy.cfg -f $PWD/conf.d -p $PWD/haproxy.pid")
 	term.awaitOutput("haproxy", "New worker")
+	s.recordFirstWorker("haproxy.pid")
 	term.start("upstreams", "exec "+unitCommand(s.t, haproxyRecipe+"web-backend.service"))
 }
 

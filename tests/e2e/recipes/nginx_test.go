@@ -89,7 +89,14 @@ func startWebSite(t *testing.T, startProxy func(s *webSite, work string)) *webSi
 		s.startReplica(host)
 	}
 	s.awaitServers(0, 1, 2)
+	s.hosts[0].await("! kill -0 $first_worker")
 	return s
+}
+
+// recordFirstWorker remembers the worker with which a proxy has started, whose list is empty. After
+// a reload, it accepts requests next to its successor for a moment (100 ms in nginx), and fails them.
+func (s *webSite) recordFirstWorker(pidFile string) {
+	s.hosts[0].await(fmt.Sprintf("test -s %[1]s && first_worker=$(pgrep -P $(cat %[1]s))", pidFile))
 }
 
 // configure writes the configuration of an nginx that keeps its files in the working directory.
@@ -108,7 +115,7 @@ func (s *webSite) startNginx(work string) {
 	s.configure("proxy", here.Replace(codeBlock(s.t, discoveryPage, "# /etc/nginx/conf.d/web.conf")))
 	term.install("write-upstreams", here.Replace(codeBlock(s.t, discoveryPage, "#!/bin/sh")))
 	term.start("nginx", "exec nginx")
-	term.await("test -s proxy.pid")
+	s.recordFirstWorker("proxy.pid")
 	term.start("upstreams", "exec "+codeBlock(s.t, discoveryPage, "lockfs watch --members"))
 }
 
