@@ -26,13 +26,18 @@ var tokenEpoch = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
 // [State.SkipTokensForAge]. The tokens then depend on the time of the restore, and not on the choice
 // of snapshot. By age alone, restoring a newer snapshot after an older one would lower them.
 //
+// A restored cluster is ahead of that count by the fixed step of each restore so far. The state
+// records this lead, so that the same holds for the snapshots of the new cluster.
+//
 // The clock may be wrong, so it never skips more than a quarter of all tokens.
 func (s *State) SkipTokensUntil(saved time.Time) {
-	wanted := restoreTokenStep + min(grantsSkippedIn(saved.Sub(tokenEpoch)), grantSeqLimit/4)
+	sinceEpoch := min(grantsSkippedIn(saved.Sub(tokenEpoch)), grantSeqLimit/4)
+	wanted := s.cur.tokenLead + restoreTokenStep + sinceEpoch
 	if used := s.usedGrants(); used < wanted {
 		s.cur.tokenBase += wanted - used
-		s.changedParts |= partRest
 	}
+	s.cur.tokenLead = s.usedGrants() - sinceEpoch
+	s.changedParts |= partRest
 }
 
 // SkipTokensForAge raises the fencing tokens in proportion to the age of the snapshot that is being

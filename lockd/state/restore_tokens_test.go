@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"testing"
@@ -25,22 +26,40 @@ func TestRestoreSkipsTokensByAge(t *testing.T) {
 	}
 }
 
+// restoreCopy restores a snapshot of s that was saved at one time, at another.
+func restoreCopy(t *testing.T, s *State, saved, now time.Time) *State {
+	t.Helper()
+	var snapshot bytes.Buffer
+	if _, err := s.View().WriteTo(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	restored, err := ReadSnapshot(&snapshot)
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored.ResetForRestore()
+	restored.SkipTokensUntil(saved)
+	if err := restored.SkipTokensForAge(now.Sub(saved)); err != nil {
+		t.Fatal(err)
+	}
+	return restored
+}
+
 func TestLaterRestoreStartsHigherWithAnySnapshot(t *testing.T) {
 	now := tokenEpoch.AddDate(2, 0, 0)
-	var previous uint64
-	for _, age := range []time.Duration{24 * time.Hour, time.Hour, 48 * time.Hour, 0} {
-		now = now.Add(time.Minute)
-		s := New()
-		s.ResetForRestore()
-		s.SkipTokensUntil(now.Add(-age))
-		if err := s.SkipTokensForAge(age); err != nil {
-			t.Fatal(err)
+	cluster := New()
+	for earlierRestores := range 3 {
+		now = now.AddDate(0, 1, 0)
+		restored := cluster
+		for _, age := range []time.Duration{24 * time.Hour, time.Hour, 48 * time.Hour, 0} {
+			now = now.Add(time.Minute)
+			want := restored.View().TokenBase() + 60*4096
+			restored = restoreCopy(t, cluster, now.Add(-age), now)
+			if base := restored.View().TokenBase(); base < want {
+				t.Errorf("after %d earlier restores, token base for the age %v = %d, want at least %d", earlierRestores, age, base, want)
+			}
 		}
-		base := s.View().TokenBase()
-		if want := previous + 60*4096; base < want {
-			t.Errorf("token base for the age %v = %d, want at least %d", age, base, want)
-		}
-		previous = base
+		cluster = restored
 	}
 }
 

@@ -296,6 +296,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v.lastSession = h.LastSession
 	v.lastGrantSeq = h.Raises
 	v.tokenBase = h.TokenBase
+	v.tokenLead = h.TokenLead
 	v.limits = l
 	v.unlinkedDeletions = h.OrphanEnds
 	v.nextDelay = h.NextDelay

@@ -293,6 +293,7 @@ type Header struct {
 	HighestGeneration uint64   `protobuf:"varint,29,opt,name=highest_generation,json=highestGeneration,proto3" json:"highest_generation,omitempty"`
 	DismissedHosts    []string `protobuf:"bytes,40,rep,name=dismissed_hosts,json=dismissedHosts,proto3" json:"dismissed_hosts,omitempty"` // from level 5 on, see View.IsDismissed; the oldest first
 	ClockSetAt        int64    `protobuf:"varint,30,opt,name=clock_set_at,json=clockSetAt,proto3" json:"clock_set_at,omitempty"`          // since level 5: wall-clock time of the clock's last advance
+	TokenLead         uint64   `protobuf:"varint,41,opt,name=token_lead,json=tokenLead,proto3" json:"token_lead,omitempty"`               // since level 6, see State.SkipTokensUntil
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -477,6 +478,13 @@ func (x *Header) GetDismissedHosts() []string {
 func (x *Header) GetClockSetAt() int64 {
 	if x != nil {
 		return x.ClockSetAt
+	}
+	return 0
+}
+
+func (x *Header) GetTokenLead() uint64 {
+	if x != nil {
+		return x.TokenLead
 	}
 	return 0
 }
@@ -1346,7 +1354,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
 	"persistentB\b\n" +
-	"\x06record\"\xd7\x05\n" +
+	"\x06record\"\xf6\x05\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
 	"\tformatted\x18\x02 \x01(\bR\tformatted\x12\x19\n" +
@@ -1375,7 +1383,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x12highest_generation\x18\x1d \x01(\x04R\x11highestGeneration\x12'\n" +
 	"\x0fdismissed_hosts\x18( \x03(\tR\x0edismissedHosts\x12 \n" +
 	"\fclock_set_at\x18\x1e \x01(\x03R\n" +
-	"clockSetAt\"\xc9\x02\n" +
+	"clockSetAt\x12\x1d\n" +
+	"\n" +
+	"token_lead\x18) \x01(\x04R\ttokenLead\"\xc9\x02\n" +
 	"\fSavedSession\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
