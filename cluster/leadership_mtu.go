@@ -27,6 +27,9 @@ const (
 	// barrierStall is how long a new leader waits for its first commit before each test. Votes are
 	// small, so a host with the wrong MTU can win an election, with large entries to send first.
 	barrierStall = 2 * fullPacketTimeout
+	// returnTTLs is how many session TTLs suffice for the leadership to go around all voters, and
+	// then to last until a session has expired.
+	returnTTLs = 12
 )
 
 // yieldIfPacketsVanish tests the packets at each stall, until l ends.
@@ -42,6 +45,7 @@ func (k *leadershipManager) testFullPackets(term uint64) {
 	r, voters := k.replica.raft, k.roster.voters()
 	others := slices.DeleteFunc(slices.Clone(voters), func(id raft.ServerID) bool { return string(id) == k.id() })
 	majority := len(voters)/2 + 1
+	appended := r.LastIndex()
 	if r.DoFullPacketsPass(majority-1, others, fullPacketTimeout) {
 		return
 	}
@@ -51,9 +55,23 @@ func (k *leadershipManager) testFullPackets(term uint64) {
 
 	k.rateLog.Warn("mtu", "only small packets pass between this host and the other voters; check the MTU of the hosts and of their network",
 		"address", k.roster.book.Own)
+	if r.CommitIndex() >= appended && k.hasLeadershipReturned() {
+		return
+	}
 	if err := k.stepAside(term, majority); err != nil {
 		k.rateLog.Warn("yield", "this host cannot transfer the leadership yet", "reason", "only small packets pass", "err", err)
 	}
+}
+
+// hasLeadershipReturned reports whether this host leads again soon after it has stepped aside. Its
+// successors were then no better, as when most voters have the wrong MTU. Each new leader gives every
+// session a full TTL, so if they kept taking turns, a dead host's locks would never be released.
+func (k *leadershipManager) hasLeadershipReturned() bool {
+	longestTTL := state.DefaultTTL
+	for s := range k.replica.machine.View().Sessions() {
+		longestTTL = max(longestTTL, s.TTL)
+	}
+	return k.replica.raft.HasSteppedAside(returnTTLs * longestTTL)
 }
 
 var errTooFewVoters = errors.New("too few of the other voters respond")

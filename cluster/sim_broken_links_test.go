@@ -216,6 +216,28 @@ func TestLeaderStaysIfNoOtherCanBeElected(t *testing.T) {
 	})
 }
 
+// No entry is large, but the dead host's overdue renewal makes each leader test its packets.
+func TestDeadHostExpiresIfMostVotersHaveAWrongMTU(t *testing.T) {
+	for _, faulty := range []int{2, 3} {
+		for _, ttl := range []time.Duration{state.DefaultTTL, time.Minute} {
+			t.Run(fmt.Sprintf("%d voters, TTL %v", faulty, ttl), func(t *testing.T) {
+				simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, ttl }, func(s *simulation, hosts []*simHost) {
+					s.settle()
+					for _, h := range hosts[:faulty] {
+						s.network.SetWrongMTU(h.ip)
+					}
+					session := hosts[3].daemon.currentSession()
+					hosts[3].powerOff()
+					took := s.within(4*ttl, "the end of the dead host's session", func() bool {
+						return hosts[0].node().replica.machine.View().HostOf(session) == ""
+					})
+					t.Logf("expired after %v", took)
+				})
+			})
+		}
+	}
+}
+
 func TestForgottenConnectionIsNotTakenForAWrongMTU(t *testing.T) {
 	simulateFault(t, 3, useDefaultTTL, func(s *simulation, _ []*simHost) {
 		leader, followers := s.settle()
