@@ -131,8 +131,10 @@ check_static() {
 check_archive() {
 	local prefix=$dir/archive
 	rm -rf "$prefix"
-	mkdir "$prefix"
-	tar -xzf "$dir"/first/*_"$arch".tar.gz --directory="$prefix" --strip-components=1
+	mkdir -p "$prefix/bin"
+	ln -s bin "$prefix/sbin" # as on systems that have merged the two
+	tar -xzf "$dir"/first/*_"$arch".tar.gz --directory="$prefix" --strip-components=1 --keep-directory-symlink
+	[ -L "$prefix/sbin" ] || { echo "the archive has replaced the link sbin"; return 1; }
 	[ "$prefix/sbin/mount.lockfs" -ef "$prefix/bin/lockfs" ] || { echo "the archive lacks sbin/mount.lockfs"; return 1; }
 	prints 'mount -t lockfs' "$prefix/sbin/mount.lockfs" --help
 	rm -rf "$prefix"
