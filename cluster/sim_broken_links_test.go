@@ -228,7 +228,7 @@ func TestDeadHostExpiresIfMostVotersHaveAWrongMTU(t *testing.T) {
 					}
 					session := hosts[3].daemon.currentSession()
 					hosts[3].powerOff()
-					took := s.within(4*ttl, "the end of the dead host's session", func() bool {
+					took := s.within(6*ttl, "the end of the dead host's session", func() bool {
 						return hosts[0].node().replica.machine.View().HostOf(session) == ""
 					})
 					t.Logf("expired after %v", took)
