@@ -9,6 +9,7 @@ if [ "${1:-}" != inside ]; then # the namespaces end all mounts, and podman's cl
 	work=$(mktemp -d)
 	timeout --foreground --kill-after=60 600 unshare --mount --pid --fork --mount-proc --kill-child --propagation private \
 		"$PWD/tests/system/kubernetes/run.sh" inside "$work" && status=0 || status=$?
+	chattr -f -i "$work"/node*/run/locks || true # the daemons have protected their mount points
 	rm -rf "$work"
 	exit $status
 fi

@@ -370,10 +370,14 @@ test_crash() {
 	job_starts_again on kill -KILL "$(daemon_pid)"
 	await has no-restart ActiveState active
 	on systemctl stop no-restart
-	hold # keeps the dead mount busy
+	hold
+	on systemd-run --unit bystander --collect sh -c 'cd /locks && exec sleep infinity' # keeps the dead mount busy
+	await prints /locks on readlink "/proc/$(show bystander MainPID)/cwd"
 	job_starts_again on kill -KILL "$(daemon_pid)"
 	await fails is_held held
-	on systemctl stop holder
+	has holder LoadState not-found # the default fence has terminated it
+	has bystander ActiveState active
+	on systemctl stop bystander
 }
 
 test_hang() {
