@@ -58,11 +58,14 @@ test_mask() {
 }
 
 # test_early_mask masks a daemon that is still running. systemd then skips the unit's ExecStop, so
-# the job continues without its lock.
+# the job loses its lock, and the default fence terminates it.
 test_early_mask() {
+	local job
+	job=$(show job MainPID)
 	mask_daemon
 	await fails is_held job
-	has job ActiveState active
+	await fails on kill -0 "$job"
+	await prints 'terminated a process' on journalctl --unit lockfs
 	on systemctl unmask --runtime lockfs
 	on systemctl start lockfs
 	on systemctl restart job
