@@ -31,7 +31,7 @@ unpack_root() {
 	cp -r "$dir/earlier" "$dir/present" "$root"
 	echo 'APT::Get::Assume-Yes "true";' >"$root/etc/apt/apt.conf.d/yes"
 	mkdir -p "$root/etc/systemd/system.conf.d" # see run_machine
-	printf '%s\n' '[Manager]' DefaultEnvironment=LOCKFS_PROTECT_MOUNT_POINT=false >"$root/etc/systemd/system.conf.d/lockfs.conf"
+	printf '%s\n' '[Manager]' DefaultEnvironment=LOCKFS_PROTECT_MOUNT_POINT=false >"$root/etc/systemd/system.conf.d/mount-point.conf"
 	echo force-confold >"$root/etc/dpkg/dpkg.cfg.d/keep-settings"
 	tar -xzf "$dir"/present/*.tar.gz --directory="$dir/peers" --strip-components=2 --wildcards '*/bin/lockfs'
 }
