@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -55,11 +57,8 @@ func TestLastRelease(t *testing.T) {
 	t.Setenv("LOCKFS_DEFAULT_FENCE", "false") // its tests look at the errors of a holder after a loss
 
 	tree := copyWithReleasedTests(t, top)
-	for _, d := range differences {
-		t.Logf("%s is adapted, because %s", d.test, d.reason)
-		for old, replacement := range d.replacements {
-			released.Edit{File: d.file, Old: old, New: replacement}.Apply(t, tree)
-		}
+	for _, d := range slices.Concat(differences, packageDifferences) {
+		d.apply(t, tree)
 	}
 
 	var obsolete []string
@@ -77,6 +76,32 @@ func TestLastRelease(t *testing.T) {
 			mustRun(t, tree, "go", "test", "-count=1", "-vet=off", "-timeout=1h", "-run", s.run, "-skip", skip, "./"+s.dir)
 		})
 	}
+}
+
+func (d difference) apply(t *testing.T, tree string) {
+	t.Logf("%s is adapted, because %s", d.test, d.reason)
+	for old, replacement := range d.replacements {
+		released.Edit{File: d.file, Old: old, New: replacement}.Apply(t, tree)
+	}
+	for _, name := range d.skippedCases {
+		editToSkip(t, tree, d.file, name).Apply(t, tree)
+	}
+}
+
+// editToSkip returns an edit that hides a case from the runner of a Python or Node.js file. The
+// runners' own ways to skip would not do, because a Go test can insist that nothing was skipped.
+func editToSkip(t *testing.T, tree, file, name string) released.Edit {
+	if filepath.Ext(file) == ".py" {
+		return released.Edit{File: file, Old: "def " + name + "(", New: "def skip_" + name + "("}
+	}
+
+	text, err := os.ReadFile(filepath.Join(tree, file))
+	fixture.Must(t, err)
+	declaration := regexp.MustCompile(`\w+\(\s*"` + regexp.QuoteMeta(name) + `"`).Find(text)
+	if declaration == nil {
+		t.Fatalf("%s has no case %q", file, name)
+	}
+	return released.Edit{File: file, Old: string(declaration), New: `(() => {})("skipped"`}
 }
 
 // copyWithReleasedTests returns a copy of the tree at top, in which the tests, the examples and the
