@@ -116,6 +116,18 @@ var differences = []difference{
 		file:         "tests/e2e/mount/held_alias_test.go",
 		replacements: map[string]string{"--ttl 2h 9; echo 1 >&8;": "--ttl 2h 9; echo 1 >&8; exec 8>&-;"},
 	},
+	{
+		test: "TestControlFiles", reason: "it compares the whole listing of .lockfs, which has gained a file",
+		file:         "tests/e2e/mount/control_files_test.go",
+		replacements: map[string]string{`jobs\nsnapshot`: `jobs\nservices\nsnapshot`},
+	},
+	{
+		test: "TestUnchangedFilesAreCached", reason: "a first read asks the leader, so a size is not cached while a descriptor is unread",
+		file: "tests/e2e/mount/client_programs_test.go",
+		replacements: map[string]string{
+			"once := map[string]func() error{": `if args[2] == "stat" { exitOnError(unix.Close(fd)) }; once := map[string]func() error{`,
+		},
+	},
 }
 
 // Reasons that several tests of the packages share.
