@@ -63,12 +63,24 @@
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.10.1</version>
+        <executions>
+          <!-- The tests become part of the module, and only they need java.logging. -->
+          <execution>
+            <id>default-testCompile</id>
+            <configuration>
+              <compilerArgs>
+                <arg>--add-modules=java.logging</arg>
+                <arg>--add-reads=io.github.lockfs=java.logging</arg>
+              </compilerArgs>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <version>${surefire.version}</version>
         <configuration>
-          <argLine>--add-opens io.github.lockfs/io.github.lockfs=ALL-UNNAMED</argLine>
+          <argLine>--add-opens io.github.lockfs/io.github.lockfs=ALL-UNNAMED --add-modules java.logging --add-reads io.github.lockfs=java.logging</argLine>
         </configuration>
       </plugin>
       <plugin>
