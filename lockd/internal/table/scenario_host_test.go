@@ -115,6 +115,12 @@ func (h *host) reload() {
 	h.table.FinishReload(h.View())
 	h.table.SetPaused(false)
 	h.flush()
+	for _, k := range waiting { // a request can be blocked by one that was replayed after it
+		if k.IsWaiting() && h.table.DependsOnOwners(&k.Lock, k.Wanted) {
+			h.table.SetOwnLocks(&k.Lock, k.ownLocks())
+			h.flush()
+		}
+	}
 }
 
 func (h *host) isOld() bool { return h.id < h.oldHosts }

@@ -44,7 +44,7 @@ type lock struct {
 	since          int64
 	passableUntil  int64            // see noteExcuses
 	sharesIntentAt [len(paths)]bool // see noteSharedIntents
-	mayPass        []*lock          // see noteHoldersAtDirectories and noteOwnWaitsAbove
+	mayPass        []*lock          // see noteHoldersAtDirectories and the two functions after it
 	seq            uint64
 	waitID, heldID uint64
 	isWaitReported bool

@@ -85,6 +85,20 @@ func TestScenarioWithARequeuedHead(t *testing.T) {
 	}
 }
 
+func TestScenariosWithRareExceptionsAndReloads(t *testing.T) {
+	for seed, generate := range map[uint64]func(uint64) *scenario{
+		912871198: randomScenario,         // a task passes a request at the root, which its sibling has passed
+		912790425: randomSublockScenario,  // a holder leaves the gate together with a request that needs an intent
+		912797485: randomWideningScenario, // a replayed request is blocked by its sibling's, which is replayed later
+	} {
+		w := newWorld(generate(seed), seed)
+		w.run()
+		if len(w.findings) > 0 {
+			t.Errorf("seed %d: %v", seed, w.findings)
+		}
+	}
+}
+
 // TestScenariosNoticeMissingOrder shows that the check of the order can fail.
 func TestScenariosNoticeMissingOrder(t *testing.T) {
 	for seed := range uint64(100) {

@@ -214,6 +214,7 @@ func (w *world) run() {
 		w.now = max(w.now, at)
 		w.checkProgress()
 		w.noteHoldersAtDirectories()
+		w.noteProcessesPastDirectories()
 		w.noteOwnWaitsAbove()
 		if p.due == never && w.now-w.lastActivity > hangAfter {
 			w.find("hang", "%v wait, and %v hold", w.waiting, w.held)
