@@ -167,7 +167,9 @@ test_crash() {
 	hold
 	on kill -KILL "$pid"
 	await is_new_daemon "$pid"
-	await on kubectl exec holder -- flock --nonblock $locks/held true
+	await prints before on kubectl exec holder -- cat $locks/held
+	await on flock --nonblock $locks/held true # on the only node, this sets off the default fence
+	await prints finishedAt on kubectl get pod holder --output 'jsonpath={.status.containerStatuses[0].state}'
 	on kubectl delete pod holder
 }
 
