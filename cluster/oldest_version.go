@@ -25,12 +25,12 @@ import (
 // cluster must start. So only running daemons count, except in a rolling upgrade.
 
 // oldestMinorVersion is the N of 0.N, the oldest version that may run next to this one.
-const oldestMinorVersion = 12
+const oldestMinorVersion = 13
 
 // OldestVersion is the oldest version that may share a cluster or a reload with this one.
 var OldestVersion = fmt.Sprint("0.", oldestMinorVersion)
 
-// IsTooOld reports whether a version of lockfs, such as "0.11.0", precedes OldestVersion.
+// IsTooOld reports whether a version of lockfs, such as "0.12.0", precedes OldestVersion.
 func IsTooOld(version string) bool {
 	var minor int
 	_, err := fmt.Sscanf(version, "0.%d", &minor)

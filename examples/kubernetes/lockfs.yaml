@@ -50,7 +50,7 @@ spec:
         - operator: Exists
       containers:
         - name: lockfs
-          image: lockfs:0.13.0
+          image: lockfs:0.14.0-dev
           # Do not declare ports, or the old and new pods could not run on a node at the same time.
           # The brackets are required for IPv6 addresses, and allowed for IPv4.
           args:

@@ -4,7 +4,7 @@
 
   <groupId>io.github.lockfs</groupId>
   <artifactId>lockfs</artifactId>
-  <version>0.13.0</version>
+  <version>0.14.0</version>
 
   <name>lockfs</name>
   <description>A cluster-wide lock per key, on a lockfs mount</description>

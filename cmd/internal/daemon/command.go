@@ -7,7 +7,7 @@ import (
 )
 
 // Version is the lockfs version that this binary reports.
-const Version = "0.13.0"
+const Version = "0.14.0-dev"
 
 // Command returns `lockfs mount`.
 func Command() *cobra.Command {

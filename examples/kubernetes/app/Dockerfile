@@ -5,4 +5,4 @@ RUN pip install 'git+https://github.com/lockfs/lockfs#subdirectory=fs/python'
 COPY worker.py /app/
 
 # The command, for cronjob.yaml. It is a static binary, so this line works in any image.
-COPY --from=lockfs:0.13.0 /usr/bin/lockfs /usr/bin/
+COPY --from=lockfs:0.14.0-dev /usr/bin/lockfs /usr/bin/

@@ -11,18 +11,8 @@ import (
 
 func TestPackagesRefuseAnIncompleteUpgrade(t *testing.T) {
 	t.Parallel()
-	t.Run("daemon of the last release", func(t *testing.T) {
-		harness.NeedMounts(t)
-		expectRefusal(t, harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.Last.BuildProgram(t)}))
-	})
-	t.Run("format level of the last release", func(t *testing.T) {
-		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
-		d.PrepareOldCluster(released.Last.Level)
-		expectRefusal(t, d)
-	})
-}
-
-func expectRefusal(t *testing.T, d *harness.Daemon) {
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.TooOld.BuildProgram(t)})
 	d.Start()
 	shell := d.Shell(t)
 
@@ -62,7 +52,6 @@ func TestPathWithABadAliasIsNotBlamedOnTheDaemon(t *testing.T) {
 }
 
 // TestPackageOfTheLastReleaseSharesADirectory starts the packages of both versions in either order.
-// Each must keep its own rules: the old one's values go with their lock, and the new one's stay.
 func TestPackageOfTheLastReleaseSharesADirectory(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
@@ -76,8 +65,8 @@ print(count)' `
 	shell.MustRun(fmt.Sprintf(`old() { %s "$M/$1" ${2:-old}; }; new() { %s "$M/$1" ${2:-new}; }`, oldPython+count, python()+count))
 
 	for script, want := range map[string]string{
-		"old a; new a; old a; new a; ls $M/a":      "1 1 1 2 new",
-		"new b; old b; new b; old b; ls $M/b":      "1 1 2 1 new",
+		"old a; new a; old a; new a; ls $M/a":      "1 1 2 2 new old",
+		"new b; old b; new b; old b; ls $M/b":      "1 1 2 2 new old",
 		"old c-kept n; new c-kept n; old c-kept n": "1 2 3",
 		"new d-kept n; old d-kept n; new d-kept n": "1 2 3",
 	} {

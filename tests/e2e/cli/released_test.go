@@ -20,14 +20,8 @@ type correction struct {
 	reason   string // quote from the upgrade notes; empty if the old page was simply wrong
 }
 
-// corrections applies to release 0.12. Empty it when you record the next one.
-var corrections = []correction{
-	{
-		old:    "The cluster has format level 5, the newest",
-		new:    "The cluster has format level 6, the newest",
-		reason: "A new cluster has the newest level",
-	},
-}
+// corrections applies to release 0.13. Empty it when you record the next one.
+var corrections []correction
 
 func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {
 	text, err := os.ReadFile("../../../cmd/manual/upgrading.md")

@@ -25,28 +25,8 @@ type intendedDifference struct {
 	example, want string
 }
 
-// intendedDifferences applies to release 0.12. Empty it when you record the next one.
-var intendedDifferences = []intendedDifference{
-	{
-		name:    "a redirection is committed at its last close",
-		mounts:  lockMounts,
-		steps:   []traits{replacesByGroup, readsValue | usesAlias},
-		example: `exec 9>&1; { env echo new; cat f >&9; } >f`,
-		want:    "one",
-	},
-	{
-		name:    "a killed process discards a redirection",
-		mounts:  lockMounts,
-		steps:   []traits{replacesByGroup | keepsTruncation, isKilled},
-		example: `{ echo new; sh -c 'kill $$'; } >f; cat f`,
-		want:    "one",
-	},
-}
-
-var lockMounts = []mount{{view: "lock"}, {view: "lock", isLinearizable: true}}
-
-// readsValue matches any step that reads a file.
-const readsValue = readsOn | readsField | readsFromStart | copiesToOutput | usesSize | readsByName
+// intendedDifferences applies to release 0.13. Empty it when you record the next one.
+var intendedDifferences []intendedDifference
 
 func (d intendedDifference) explains(s setting, p program) bool {
 	if d.sparesGNU && s.tools.name == gnuTools().name {

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
-	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // This file checks how `lockfs register` and `lockfs watch` treat directories of keys, also during
@@ -65,19 +64,4 @@ func TestRegisterAndWatchAtFormatLevel5(t *testing.T) {
 
 	term.run("mkdir /locks/settings; echo 1 >/locks/settings/a")
 	term.exits(65, "lockfs register /locks/settings/a 2")
-}
-
-func TestWatchOnADaemonOfTheLastRelease(t *testing.T) {
-	t.Parallel()
-	harness.NeedMounts(t)
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.Last.BuildProgram(t)})
-	d.Start()
-	term := openTerminal(t, d, newWorkDirectory(t))
-	term.run("mkdir /locks/settings; echo db1 >/locks/settings/host")
-	term.start("watch", "exec "+harness.Binary()+" watch /locks/settings/host")
-	term.awaitOutput("watch", "host db1")
-	mustContain(t, term.exits(69, harness.Binary()+" watch /locks/settings 2>&1"), "the daemon is too old")
-	term.start("member", "exec "+harness.Binary()+" register /locks/web/a 1")
-	term.awaitOutput("member", "the daemon is older than this program")
-	term.run("kill ${pid[watch]} ${pid[member]}")
 }

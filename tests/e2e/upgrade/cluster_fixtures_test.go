@@ -27,6 +27,7 @@ mkdir dir
 echo before >text; echo stale >replaced; echo doomed >removed; echo moving >dir/old
 touch -d @1700000000.123456789 empty
 setfattr -n user.note -v kept text
+echo paid >$M/dir/key@ex,create,key
 for i in $(seq 80); do dd if=/dev/zero of=$M/filler bs=256K count=1 status=none; done
 rm filler`
 
@@ -34,6 +35,7 @@ rm filler`
 const afterRaftSnapshot = `set -e
 cd $P
 echo after >replaced; echo new >dir/added
+echo shipped >$M/dir/later-key@ex,create,key
 rm removed; mv dir/old dir/new; chmod 640 text`
 
 // writeClusterFixture writes the fixture of three voters. The third is stopped cleanly and misses

@@ -22,6 +22,7 @@ import (
 //	listing          the tree as that release showed it
 //	cluster-HOST     the data directories of three hosts, each with a Raft snapshot
 //	cluster-listing  their tree
+//	restored…        a cluster that was restored twice; see restored_fixtures_test.go
 //
 // Every later version must be able to open them all and show the same tree. Each format level has
 // at least one cluster. To add a release, list it in package tests/support/released, and generate
@@ -90,6 +91,47 @@ $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
 $BIN hold --quiet --release timed && flock timed true`
 
+// makeKeys is a script that creates the key files and the maintenance mark of format level 6. The
+// directory "live" is for those whose value depends on a running process.
+const makeKeys = `set -e
+cd $M
+mkdir orders live
+: <orders/.lock@nl,ephemeral=keys
+echo paid >orders/finished@ex,create,key
+echo half >orders/unfinished@ex,create,key
+bash -c 'exec 9<>orders/unfinished@ex; echo more >&9; kill -KILL $$' || true
+: <orders/kept@ex,create,keep
+$BIN register live/serviced 10.0.0.2:80 >/dev/null 2>&1 &
+until [ -s live/serviced ]; do sleep 0.1; done
+$BIN maintenance live/serviced 'new disk'
+kill $!; wait $!`
+
+// startMemberAndLeader starts a member, and a leader that has stored a value for its term.
+func startMemberAndLeader(t *testing.T, d *harness.Daemon, program string) (member, leader *harness.Shell) {
+	member, leader = d.Shell(t), d.Shell(t)
+	member.Start(program + " register $M/live/member 10.0.0.1:80")
+	leader.MustRun("exec 9<>$M/live/leader@ex,create,term,notice && " + program + " value 9 --set elected")
+	d.MustRunScript(t, "until grep -qs name=member $M/live/.lock@nl,values; do sleep 0.1; done")
+	return member, leader
+}
+
+// checkKeys is a script that verifies what makeKeys and startMemberAndLeader created. It prints a
+// line for each problem.
+const checkKeys = `cd $M
+is_valid() { [ "$(getfattr --only-values -n user.lockfs.valid $1)" = 1 ]; }
+is_valid orders/finished || echo 'the finished value is marked'
+! is_valid orders/unfinished || echo 'the unfinished value has lost its mark'
+! touch orders/order:7 2>/dev/null || echo 'the directory accepts a name that no key maps to'
+flock orders/kept true
+: >orders/finished@ex
+until [ ! -e orders/finished ]; do sleep 0.1; done
+[ -e orders/kept ] || echo 'an ordinary file has gone with its lock'
+[ -z "$(cat live/leader@ex,create,key)" ] || echo 'the value has outlasted its term'
+$BIN services live 2>&1 | grep -q 'serviced  *maintenance .*new disk' || echo 'the maintenance has ended'`
+
+// checkMemberIsAway is a script that prints a line unless the member has outlasted its daemon.
+const checkMemberIsAway = `$BIN services $M/live | grep -q 'member  *away .*10.0.0.1:80' || echo 'the member is not away'`
+
 // addAndRemoveTransientHosts makes the first host's log contain both kinds of host removal,
 // automatic and explicit. It runs two --transient hosts with the same name, one after the other.
 // The earlier one is removed automatically when the later one joins. The later one is then removed
@@ -103,9 +145,9 @@ func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string
 	c.Hosts[0].MustRunScript(t, program+" leave --force --data-dir $T/data worker")
 }
 
-// showTree is a script that prints everything that makeTree has created. It prints a timestamp only
-// for the file "empty", because the other files' timestamps depend on when the fixture was written.
-const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | while IFS= read -r f; do
+// showTree is a script that prints the tree, except for the directory "live". It prints a timestamp
+// only for the file "empty", because the others depend on when the fixture was written.
+const showTree = `cd $P && find . -path ./.lockfs -prune -o -path ./live -prune -o -print | sort | while IFS= read -r f; do
 	stat -c '%A %u:%g %s %N' "$f"
 	getfattr -h --absolute-names -d -m - -- "$f" 2>/dev/null | grep = || true
 	[ -d "$f" ] || od -An -c -- "$f"
@@ -134,6 +176,8 @@ func writeFixtures(t *testing.T) {
 	d.MustRunScript(t, makeTree)
 	addAndRemoveTransientHosts(t, c, program)
 	d.MustRunScript(t, "BIN="+program+"\n"+makeHolds)
+	d.MustRunScript(t, "BIN="+program+"\n"+makeKeys)
+	member, leader := startMemberAndLeader(t, d, program)
 	d.Shell(t).Start(program + " run --max-outage 5m $M/keyed sh -c 'touch $T/running; exec sleep infinity'")
 	d.MustRunScript(t, "until [ -e $T/running ]; do sleep 0.1; done")
 	save("listing", d.MustRunScript(t, showTree))
@@ -143,21 +187,26 @@ func writeFixtures(t *testing.T) {
 	save("snapshot", packDirectory(t, filepath.Join(d.Dir, "saved")))
 	stop(t, d)
 	save("stopped", packDirectory(t, data))
+	member.Kill()
+	leader.Kill()
 
 	d.Start()
+	member, leader = startMemberAndLeader(t, d, program)
 	holder := d.Shell(t)
 	holder.MustRun("exec 8<$M/text@pr 9<>$M/empty")
 	holder.MustRun("echo open >$P/removed && exec 7<$P/removed && rm $P/removed")
 	d.Kill()
 	save("killed", packDirectory(t, data))
-	holder.Kill()
+	for _, shell := range []*harness.Shell{holder, member, leader} {
+		shell.Kill()
+	}
 }
 
 // TestFixturesOpen opens the data that earlier releases wrote, and checks that the tree is
 // unchanged, also after the format level has been raised and the daemon has restarted.
 func TestFixturesOpen(t *testing.T) {
 	if *write {
-		writeFixtures(t)
+		t.Run("write", writeFixtures)
 	}
 	for _, v := range released.All {
 		for _, name := range []string{"stopped", "killed", "snapshot"} {
@@ -190,6 +239,9 @@ func openFixture(t *testing.T, v released.Version, name string) {
 		}
 	}
 	startAndCheck(level)
+	if v.Level >= released.V013.Level && name == "stopped" {
+		mustPrintNothing(t, d, checkMemberIsAway)
+	}
 	d.MustRunScript(t, "$BIN upgrade --now --mount $M")
 	stop(t, d)
 	startAndCheck(state.NewestLevel)
@@ -199,9 +251,17 @@ func openFixture(t *testing.T, v released.Version, name string) {
 		d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
 	}
 	if v.Level >= released.V06.Level {
-		if wrong := d.MustRunScript(t, checkHolds); wrong != "" {
-			t.Errorf("problems with the holds and jobs:\n%s", wrong)
-		}
+		mustPrintNothing(t, d, checkHolds)
+	}
+	if v.Level >= released.V013.Level {
+		mustPrintNothing(t, d, checkKeys)
+	}
+}
+
+func mustPrintNothing(t *testing.T, d *harness.Daemon, script string) {
+	t.Helper()
+	if problems := d.MustRunScript(t, script); problems != "" {
+		t.Errorf("problems with the fixture:\n%s", problems)
 	}
 }
 

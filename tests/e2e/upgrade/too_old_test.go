@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
-const upgradeFirst = "upgrade to 0.12 first"
+var upgradeFirst = "upgrade to " + released.Last.Name + " first"
 
 // holdLock locks a file on a host. The returned function checks that the lock is still held.
 func holdLock(t *testing.T, d *harness.Daemon) (mustHold func()) {
@@ -42,7 +42,7 @@ func mustRefuseReload(t *testing.T, d *harness.Daemon, program, want string) {
 	d.SwitchTo(before)
 }
 
-// TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease tries every shortcut from 0.11 to this
+// TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease tries every shortcut from 0.12 to this
 // version, and then takes the way that the refusals name. One lock is held throughout.
 func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	t.Parallel()
@@ -69,7 +69,7 @@ func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	t.Log("a member that restarts")
 	stop(t, b)
 	b.SetProgram("")
-	mustRefuseStart(t, b, "a (0.11.0), c (0.11.0); "+upgradeFirst)
+	mustRefuseStart(t, b, "a (0.12.0), c (0.12.0); "+upgradeFirst)
 	b.SetProgram(last)
 	b.Start()
 	mustHold()
@@ -77,12 +77,12 @@ func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	t.Log("a reload from the last release, while one host is left behind")
 	a.SetProgram(last)
 	a.TakeOver()
-	mustRefuseReload(t, a, "", ": c (0.11.0); "+upgradeFirst)
+	mustRefuseReload(t, a, "", ": c (0.12.0); "+upgradeFirst)
 	mustHold()
 
 	t.Log("the same while that host is stopped")
 	stop(t, third)
-	mustRefuseReload(t, a, "", ": c (0.11.0); "+upgradeFirst)
+	mustRefuseReload(t, a, "", ": c (0.12.0); "+upgradeFirst)
 	third.SetProgram(last)
 	third.Start()
 	for _, d := range c.Hosts[:3] {
@@ -93,7 +93,7 @@ func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	}
 
 	t.Log("the old version can neither come back nor take over")
-	mustRefuseReload(t, a, tooOld, "downgrade to 0.12 first")
+	mustRefuseReload(t, a, tooOld, "downgrade to "+released.Last.Name+" first")
 	stop(t, third)
 	third.SetProgram(tooOld)
 	mustRefuseStart(t, third, upgradeFirst)

@@ -37,8 +37,9 @@ var (
 	V010 = Version{Name: "0.10", Level: 5, commit: "1725b5fd0bf967cea867a2c447853bc3d9dc63d5"}
 	V011 = Version{Name: "0.11", Level: 5, commit: "a900a67379dad272af6236c1ae92823680a7e8b2"}
 	V012 = Version{Name: "0.12", Level: 5, commit: "0b52e67d6623622bcdc271e615e2b24d6e2a40a8"}
+	V013 = Version{Name: "0.13", Level: 6, commit: "39701b5385f6949670ff6d14d0af1d2f0b062c8a"}
 
-	All = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010, V011, V012} // oldest first
+	All = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010, V011, V012, V013} // oldest first
 	// Last is the only release that may run next to this version.
 	Last = All[len(All)-1]
 	// TooOld is the newest release that this version refuses to run next to.

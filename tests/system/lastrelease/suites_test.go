@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -57,7 +56,7 @@ func TestLastRelease(t *testing.T) {
 	t.Setenv("LOCKFS_DEFAULT_FENCE", "false") // its tests look at the errors of a holder after a loss
 
 	tree := copyWithReleasedTests(t, top)
-	for _, d := range slices.Concat(differences, packageDifferences) {
+	for _, d := range differences {
 		d.apply(t, tree)
 	}
 
