@@ -56,7 +56,7 @@
 //	stop if this host has diverged   divergence.go
 //	stop if the cluster is replaced  retirement.go
 //	keep a clone out of Raft         moved_voter.go
-//	refuse too old a version         oldest_version.go
+//	refuse too old a version         oldest_version.go, oldest_level.go
 //	serve RPCs from other hosts      rpc_service.go
 //	describe the cluster             status.go, host_list.go, majority_contact.go
 //	save a snapshot for a backup     operator_snapshot.go

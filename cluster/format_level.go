@@ -15,7 +15,8 @@ import (
 //     the last host started running a version that supports the next level, or when an operator
 //     asks (Node.Upgrade). Until then, any host can be downgraded.
 //   - The leader first asks every member which levels it supports. A single member that does not
-//     respond, or lacks support, blocks the upgrade.
+//     respond, or lacks support, blocks the upgrade. The exception is a cluster whose level is too
+//     low to serve any program; see oldest_level.go.
 //   - After the upgrade, the leader admits no host that lacks support for the new level.
 //   - A host records the level in its data directory before using it
 //     (storage.Directory.RaiseFormat), so that an older version refuses the directory at startup.

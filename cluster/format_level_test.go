@@ -150,3 +150,46 @@ func TestOlderProgramRefusesDirectory(t *testing.T) {
 		t.Errorf("lockfs.db changed although the start was refused (read error: %v)", err)
 	}
 }
+
+func TestStoppedClusterGetsTheServedLevelWithoutOneMember(t *testing.T) {
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").createOldCluster().start().ready()
+		b := g.host("b", a).start().ready()
+		c := g.host("c", a).start().ready()
+		a.are("a:voter b:voter c:voter")
+		for _, h := range []*gossiper{a, b, c} {
+			h.crash()
+		}
+
+		a.start()
+		b.start()
+		results := make(chan error)
+		for _, h := range []*gossiper{a.ready(), b.ready()} {
+			go func() { results <- h.AwaitServedLevel(testContext(t)) }()
+		}
+		must(t, errors.Join(<-results, <-results))
+		c.start().ready()
+		for _, h := range []*gossiper{a, b, c} {
+			h.hasLevel(state.OldestServedLevel)
+		}
+	})
+}
+
+func TestOldVersionsHaveStoppedOnlyIfMostVotersRespond(t *testing.T) {
+	current := func(name string) HostProgram { return HostProgram{Host: name, Version: "0.99.0", Reads: 6} }
+	silent := func(name string) HostProgram { return HostProgram{Host: name, Version: "0.1.0"} }
+	previous := func(name string) HostProgram { return HostProgram{Host: name, Version: OldestVersion + ".0", Reads: 6} }
+	for name, test := range map[string]struct {
+		hosts []HostProgram
+		want  bool
+	}{
+		"a voter and a nonvoter are down": {[]HostProgram{current("a"), current("b"), silent("c"), silent("d")}, true},
+		"most voters are silent":          {[]HostProgram{current("a"), silent("b"), silent("c"), current("d")}, false},
+		"a voter is older":                {[]HostProgram{current("a"), current("b"), previous("c"), current("d")}, false},
+		"a nonvoter is older":             {[]HostProgram{current("a"), current("b"), current("c"), previous("d")}, false},
+	} {
+		if err := checkOldVersionsHaveStopped(test.hosts, []string{"a", "b", "c"}); (err == nil) != test.want {
+			t.Errorf("%s: the check returned %v, want success: %t", name, err, test.want)
+		}
+	}
+}

@@ -161,8 +161,12 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	if err := u.membership.proposeLevel(f.Next); err != nil {
 		return err
 	}
-	u.log.Info("raised the format level of the cluster: hosts can no longer be downgraded to a version of lockfs that does not read it", "level", f.Next)
+	u.logRaisedLevel(f.Next)
 	return nil
+}
+
+func (u *upgrader) logRaisedLevel(level uint32) {
+	u.log.Info("raised the format level of the cluster: hosts can no longer be downgraded to a version of lockfs that does not read it", "level", level)
 }
 
 // proposeLevel proposes the entry that raises the format level, and waits until it is applied. The

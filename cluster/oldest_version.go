@@ -31,10 +31,13 @@ const oldestMinorVersion = 13
 var OldestVersion = fmt.Sprint("0.", oldestMinorVersion)
 
 // IsTooOld reports whether a version of lockfs, such as "0.12.0", precedes OldestVersion.
-func IsTooOld(version string) bool {
+func IsTooOld(version string) bool { return isBefore(version, oldestMinorVersion) }
+
+// isBefore reports whether a version of lockfs precedes 0.N, where N is minorVersion.
+func isBefore(version string, minorVersion int) bool {
 	var minor int
 	_, err := fmt.Sscanf(version, "0.%d", &minor)
-	return err == nil && minor < oldestMinorVersion
+	return err == nil && minor < minorVersion
 }
 
 // CheckMemberVersions returns an error if another member is running a version before

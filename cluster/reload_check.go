@@ -93,6 +93,9 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 	if err := c.checkVersionsForReload(ctx, port, running, view); err != nil {
 		return err
 	}
+	if err := checkLevelForReload(view); err != nil {
+		return err
+	}
 	others = others[:min(len(others), maxTargets)]
 	err = checkCredentials(ctx, port, others, c.Secrets != running.Secrets)
 	if err != nil {

@@ -16,6 +16,10 @@ const (
 	// adds, see xattrRules and the View methods that check the level. Most of them are in this
 	// file.
 	NewestLevel = 6
+	// OldestServedLevel is the lowest format level at which a daemon opens a session. Packages lockd
+	// and fs rely on it, and check for no level up to this one. The state and package cluster still
+	// need the older rules, to replay a log and to raise its level.
+	OldestServedLevel = 6
 )
 
 // Level returns the format level of the cluster.

@@ -61,18 +61,23 @@ func clusterError(err error, usual int) error {
 	return e
 }
 
-// waitReportInterval is how often a host logs that it is still waiting for its cluster.
-const waitReportInterval = time.Minute
+// A host that is still waiting for its cluster logs that after firstWaitReport, and then every
+// waitReportInterval.
+const (
+	firstWaitReport    = 5 * time.Second
+	waitReportInterval = time.Minute
+)
 
 // awaitMembership waits until this host is a member of the cluster specified by --join, and that
-// cluster has a leader. It periodically reports what it is waiting for.
+// cluster has a leader and a format level at which this version serves programs. It periodically
+// reports what it is waiting for.
 func (d *daemon) awaitMembership(ctx context.Context) error {
 	if d.node.Identity().Cluster == "" {
 		d.notifyManager("STATUS=waiting to join " + joinGoal(d.o))
 		d.log.Info("waiting to join "+joinGoal(d.o), "name", d.node.Name(), "asking", strings.Join(d.o.Join, ","), "data", d.o.DataDir)
 	}
 
-	for wait := 5 * time.Second; ; wait = waitReportInterval {
+	for wait := firstWaitReport; ; wait = waitReportInterval {
 		round, cancel := context.WithTimeout(ctx, wait)
 		err := d.node.Ready(round)
 		if err == nil {
@@ -81,26 +86,41 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 		cancel()
 		switch {
 		case err == nil:
-			return d.checkMemberVersions(ctx)
+			if err := d.node.CheckMemberVersions(ctx); err != nil {
+				return clusterError(err, exit.Refused)
+			}
+			return d.awaitServedLevel(ctx)
 		case ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded):
 			if d.node.Err() != nil {
 				err = clusterError(err, exit.Software)
 			}
 			return err
 		}
+		d.reportStartBlocker(ctx)
+	}
+}
 
-		o := d.findStartBlocker()
-		d.notifyManager("STATUS=waiting " + o.brief)
-		d.log.Log(ctx, o.level, o.text, o.logAttrs...)
-		if IsAwaited() {
-			fmt.Fprintln(d.streams.stdout, WaitingPrefix+o.String())
+func (d *daemon) awaitServedLevel(ctx context.Context) error {
+	result := make(chan error, 1)
+	go func() { result <- d.node.AwaitServedLevel(ctx) }()
+	for wait := firstWaitReport; ; wait = waitReportInterval {
+		select {
+		case err := <-result:
+			if d.node.Err() != nil {
+				return clusterError(d.node.Err(), exit.Software)
+			}
+			return err
+		case <-time.After(wait):
+			d.reportStartBlocker(ctx)
 		}
 	}
 }
 
-func (d *daemon) checkMemberVersions(ctx context.Context) error {
-	if err := d.node.CheckMemberVersions(ctx); err != nil {
-		return clusterError(err, exit.Refused)
+func (d *daemon) reportStartBlocker(ctx context.Context) {
+	o := d.findStartBlocker()
+	d.notifyManager("STATUS=waiting " + o.brief)
+	d.log.Log(ctx, o.level, o.text, o.logAttrs...)
+	if IsAwaited() {
+		fmt.Fprintln(d.streams.stdout, WaitingPrefix+o.String())
 	}
-	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // A startBlocker describes what a daemon is waiting for before it can mount.
@@ -59,6 +60,10 @@ func (d *daemon) findStartBlocker() startBlocker {
 	}
 	if d.node.IsQuarantined() {
 		return startBlocker{slog.LevelError, "because its state differs from the leader's", cluster.ErrQuarantined.Error(), nil}
+	}
+	if level := d.host.View().Level(); d.node.IsReady() && level < state.OldestServedLevel {
+		return startBlocker{slog.LevelWarn, "for lockfs upgrade --now", fmt.Sprintf("the cluster has format level %d, and this version needs "+
+			"level %d; run lockfs upgrade --now on a host that still runs %s", level, state.OldestServedLevel, cluster.OldestVersion), nil}
 	}
 	if d.node.IsReady() {
 		return startBlocker{slog.LevelInfo, "for its session", "waiting for the cluster to open the session of this host", nil}

@@ -64,7 +64,8 @@ func writeClusterFixture(t *testing.T, v released.Version) {
 }
 
 // TestClusterFixturesOpen starts this version on all hosts of a cluster that a release has left.
-// Every host must show the same tree, also after the format level has been raised.
+// Every host must show the same tree, also after the format level has been raised. The first start
+// is without the third host, which might never return.
 func TestClusterFixturesOpen(t *testing.T) {
 	if *write {
 		t.Run("write", func(t *testing.T) { writeClusterFixture(t, released.Last) })
@@ -93,10 +94,10 @@ func openClusterFixture(t *testing.T, v released.Version) {
 		}
 	}
 
-	startAndCheck := func(level uint32) {
+	startAndCheck := func(hosts []*harness.Daemon, level uint32) {
 		t.Helper()
-		startTogether(c, c.Hosts)
-		for _, d := range c.Hosts {
+		startTogether(c, hosts)
+		for _, d := range hosts {
 			d.MustRunScript(t, "flock $M/text true")
 			checkTree(t, d, readFixture(t, v, "cluster-listing"))
 			if got := d.Status()["format-level"]; got != fmt.Sprint(level) {
@@ -105,11 +106,13 @@ func openClusterFixture(t *testing.T, v released.Version) {
 			compareStates(t, c.Hosts[0], d)
 		}
 	}
-	startAndCheck(v.Level)
+	level := max(v.Level, state.OldestServedLevel)
+	startAndCheck(c.Hosts[:2], level)
+	startAndCheck(c.Hosts[2:], level)
 
 	c.Hosts[0].MustRunScript(t, "$BIN upgrade --now --mount $M")
 	for _, d := range c.Hosts {
 		d.Kill()
 	}
-	startAndCheck(state.NewestLevel)
+	startAndCheck(c.Hosts, state.NewestLevel)
 }

@@ -220,7 +220,7 @@ func TestFixturesOpen(t *testing.T) {
 
 func openFixture(t *testing.T, v released.Version, name string) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"posix", "lock"}})
-	level := v.Level
+	level := max(v.Level, state.OldestServedLevel)
 	if name == "snapshot" {
 		unpackDirectory(t, d.Dir, readFixture(t, v, name))
 		d.MustRunScript(t, "$BIN snapshot restore --data-dir $T/data $T/snapshot")

@@ -85,8 +85,28 @@ func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	mustRefuseReload(t, a, "", ": c (0.12.0); "+upgradeFirst)
 	third.SetProgram(last)
 	third.Start()
+
+	t.Log("a reload from the last release, before the format level is raised")
+	a.MustRunScript(t, "flock $M/barrier true") // the host has seen the others' versions
+	mustRefuseReload(t, a, "", "needs level 6; run lockfs upgrade --now")
+	mustHold()
+
+	t.Log("a member that restarts waits for that level")
+	stop(t, b)
+	b.SetProgram("")
+	b.Launch()
+	harness.WaitUntil(t, exitTime, "the advice", func() (string, bool) {
+		return b.Log(), strings.Contains(b.Log(), "needs level 6; run lockfs upgrade --now on a host that still runs")
+	})
+	if b.IsReady() {
+		t.Fatalf("the daemon serves its mounts at format level %s", a.Status()["format-level"])
+	}
+	a.MustRunScript(t, "$BIN upgrade --now --mount $M")
+	b.WaitReady(exitTime)
+	mustHold()
+
 	for _, d := range c.Hosts[:3] {
-		d.MustRunScript(t, "flock $M/barrier true") // the host has seen the others' versions
+		d.MustRunScript(t, "flock $M/barrier true") // the host has seen the new level
 		d.SetProgram("")
 		d.TakeOver()
 		mustHold()
@@ -96,8 +116,43 @@ func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	mustRefuseReload(t, a, tooOld, "downgrade to "+released.Last.Name+" first")
 	stop(t, third)
 	third.SetProgram(tooOld)
-	mustRefuseStart(t, third, upgradeFirst)
+	if r := third.MustRefuse(); !strings.Contains(r.Out, "is of format 6") {
+		t.Errorf("the old version does not name the data directory's format: %s", r.Out)
+	}
 	fourth.Start()
+	mustHold()
+}
+
+// TestLeaderKeepsTheLevelWhileAnOlderVersionRuns restarts the only voter with this version, which
+// therefore leads. The other host must keep its lock, and its chance of a downgrade.
+func TestLeaderKeepsTheLevelWhileAnOlderVersionRuns(t *testing.T) {
+	t.Parallel()
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: harness.LongTTL})
+	startRelease(t, c, released.TooOld)
+	voter, other := c.Hosts[0], c.Hosts[1]
+	mustHold := holdLock(t, other)
+
+	stop(t, voter)
+	voter.SetProgram("")
+	mustRefuseStart(t, voter, upgradeFirst)
+	last := released.Last.BuildProgram(t)
+	voter.SetProgram(last)
+	voter.Start()
+	mustHold()
+	other.SetProgram(last)
+	other.TakeOver()
+
+	stop(t, voter)
+	voter.SetProgram("")
+	voter.Launch()
+	harness.WaitUntil(t, exitTime, "the advice", func() (string, bool) {
+		return voter.Log(), strings.Contains(voter.Log(), "run lockfs upgrade --now")
+	})
+	mustHold()
+	waitForLevel(t, other, released.TooOld.Level)
+
+	other.MustRunScript(t, "$BIN upgrade --now --mount $M")
+	voter.WaitReady(exitTime)
 	mustHold()
 }
 
@@ -117,6 +172,7 @@ func TestStoppedClusterOfTooOldAVersionStarts(t *testing.T) {
 		d.SetProgram("")
 	}
 	startTogether(c, upgraded)
+	upgraded[1].MustRunScript(t, "flock $M/value grep -x kept $M/value")
 	upgraded[1].TakeOver()
 	mustRefuseStart(t, leftBehind, upgradeFirst)
 	leftBehind.SetProgram("")
