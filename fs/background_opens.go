@@ -245,7 +245,7 @@ func (s *backgroundOpens) discard() {
 
 // exportTo adds the paused opens to a handover that already has their placeholders. Each
 // placeholder also gets an ESTALE and its notice, because importBackgroundOpen always removes one
-// notice, in version 0.12 too.
+// notice.
 func (s *backgroundOpens) exportTo(h *Handover) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,8 +35,7 @@ func (a aliasNode) isForRequests() bool {
 
 // lookupChannel handles the LOOKUP of DIR/.lock@nl,feed=ID,dir=N or DIR/.lock@nl,member=ID.
 func (f *FS) lookupChannel(h *fuse.InHeader, name string, a alias.Alias, out *fuse.EntryOut) fuse.Status {
-	// Version 0.12 could not take a channel over, and it stops at the format level before key files.
-	if alias.Resource(name) != lockName || f.rules.hasDomains || !f.host.View().HasKeyFiles() {
+	if alias.Resource(name) != lockName || f.rules.hasDomains {
 		return fuse.EINVAL
 	}
 	// The kernel lets a directory have only one name, so each spelling gets an inode of its own.

@@ -151,7 +151,7 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout t
 
 	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
 	op.Uid, op.Gid = newFileOwner(dir, c)
-	if a.Key != alias.NoKey && v.HasKeyFiles() {
+	if a.Key != alias.NoKey {
 		op.KeepsFile = a.keepsFileIn(dir)
 		op.KeyFile = !op.KeepsFile
 	}

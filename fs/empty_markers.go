@@ -207,12 +207,10 @@ func (f *FS) prepareExplicitTime(in *fuse.InHeader, ino uint64) {
 }
 
 // isEmptyMarker reports whether closing a file needs a log entry just to notify watchers on other
-// hosts. That is true of a file that has never had a value and has not been unlinked, provided that
-// the format level supports such an entry.
+// hosts. That is true of a file that has never had a value and has not been unlinked.
 func (f *FS) isEmptyMarker(ino uint64) bool {
-	v := f.host.View()
-	n := v.Node(ino)
-	return hasNeverHadValue(n) && !n.IsUnlinked() && v.HasSetAttrByWriter()
+	n := f.host.View().Node(ino)
+	return hasNeverHadValue(n) && !n.IsUnlinked()
 }
 
 // hasNeverHadValue reports whether n exists and no value has been committed to it.

@@ -50,11 +50,8 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 		return h, 0
 	}
 
-	v := f.host.View()
-	n := v.Node(d.ino)
+	n := f.host.View().Node(d.ino)
 	switch {
-	case !v.HasDirectoryDescriptorLocks():
-		return nil, syscall.EOPNOTSUPP
 	case n == nil:
 		return nil, syscall.ESTALE
 	case !f.permissions.VisibilityOf(c).User.MaySearch(n): // same as opening DIR/.lock

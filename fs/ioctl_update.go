@@ -126,7 +126,7 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 		return nil, 0, syscall.EPERM
 	case !h.fs.permissions.VisibilityOf(c).User.MaySearch(dir):
 		return nil, 0, syscall.EACCES
-	case dir.Ephemeral && v.HasKeyFiles(): // each value would vanish with its next lock
+	case dir.Ephemeral: // each value would vanish with its next lock
 		return nil, 0, syscall.EMEDIUMTYPE
 	}
 

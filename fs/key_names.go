@@ -65,7 +65,7 @@ func (f *FS) checkMisnamedFile(c *lockd.Call, a aliasNode) syscall.Errno {
 		return 0
 	}
 	key, _ := keyname.Key(a.target.name)
-	if !keyname.IsUnescaped(key) || !f.host.View().HasKeyFiles() {
+	if !keyname.IsUnescaped(key) {
 		return 0
 	}
 	if errno := f.markFileOfKey(c, a.target); errno != 0 {

@@ -26,7 +26,7 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 		return f.refuseStandIn(&in.InHeader)
 	}
 	view := f.host.View()
-	if !f.makesLinks(view) || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
+	if !f.rules.hasLinks || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
 		return fuse.EPERM
 	}
 
@@ -50,8 +50,6 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 	return st
 }
 
-func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
-
 // mayLink reports whether the calling user may create a hard link to n. Links count against the
 // quota of the file's owner, so other users could exhaust that quota. mayLink therefore applies the
 // rule of the fs.protected_hardlinks sysctl even if that sysctl is off.
@@ -70,7 +68,7 @@ func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 }
 
 func (f *FS) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	if view := f.host.View(); !f.makesLinks(view) || view.LocksProtectNamesIn(h.NodeId) {
+	if !f.rules.hasLinks || f.host.View().LocksProtectNamesIn(h.NodeId) {
 		return fuse.EPERM
 	}
 	return f.makeName(h, name, &statepb.Make{Target: []byte(target), Perm: 0o777}, out)

@@ -194,7 +194,7 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 		// A denial makes every host search for other cycles, and in a crowd each of those would be
 		// denied too. Wait for Config.DeadlockWait instead.
 		return nil
-	case len(x.Links) > state.MaxReleasableLinks || !d.View().BoundsEntryWork():
+	case len(x.Links) > state.MaxReleasableLinks:
 		return &statepb.Confirm{}
 	}
 	return &statepb.Confirm{FreeLinks: d.findReleasableLinks(x, part)}

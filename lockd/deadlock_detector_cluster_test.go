@@ -12,7 +12,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // many is a test cluster of several hosts, each with its own fake processes. A process counts as
@@ -27,12 +26,7 @@ type many struct {
 // hosts runs a test with n hosts in fake time.
 func hosts(t *testing.T, n int, f func(m *many)) {
 	t.Helper()
-	hostsAtLevel(t, state.NewestLevel, n, f)
-}
-
-func hostsAtLevel(t *testing.T, level uint32, n int, f func(m *many)) {
-	t.Helper()
-	bubbleAtLevel(t, level, lockd.Config{}, func(r *rig) {
+	bubble(t, func(r *rig) {
 		m := &many{rig: r, hosts: []*lockd.Host{r.h}, members: []*lockdtest.Member{r.m}, procs: []*processes{r.procs}}
 		r.procs.strict = true
 		for i := 1; i < n; i++ {

@@ -269,7 +269,7 @@ func (c *crowd) look() {
 			continue
 		}
 		since, ok := c.stuck[p.waits.n]
-		if !ok || c.mayHideDeadlocks() {
+		if !ok {
 			since = time.Now()
 		}
 		stuck[p.waits.n] = since
@@ -284,25 +284,6 @@ func (c *crowd) look() {
 			c.judge(x)
 		}
 	}
-}
-
-// mayHideDeadlocks reports whether the cluster is below format level 4, and suspects a cycle in
-// which a wait has a timeout. A host's denial cannot name that wait at those levels, so the search
-// avoids all of the host's locks in the cycle, until the wait has ended.
-func (c *crowd) mayHideDeadlocks() bool {
-	v := c.hosts[0].View()
-	if v.BoundsEntryWork() {
-		return false
-	}
-	for _, x := range v.Suspicions() {
-		for _, link := range x.Links {
-			p := c.people[v.Report(link.Wait).Tgid-1]
-			if p.waits != nil && p.waits.isBounded {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // above reports whether p's request for a file is still queued at the file's directory, waiting for
@@ -397,11 +378,7 @@ func (c *crowd) describe() (text string) {
 // randomRun runs one simulation for 30 s of fake time, and returns the number of deadlocks.
 func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	level := uint32(state.NewestLevel)
-	if seed%4 == 0 {
-		level = state.FirstLevel
-	}
-	hostsAtLevel(t, level, 1+int(seed%3), func(m *many) {
+	hosts(t, 1+int(seed%3), func(m *many) {
 		c := &crowd{many: m, ordered: ordered, end: time.Now().Add(20 * time.Second), stuck: map[int]time.Time{}, over: make(chan struct{})}
 		c.dir = m.make("/d/")
 		c.inos = append(c.inos, c.dir, m.make("/d/a"), m.make("/d/b"), m.make("/d/c"), m.make("/y"), m.make("/r"))

@@ -24,8 +24,6 @@ func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 	h.lockAndUpdateTime()
 	err := h.checkConversion(l, &Request{Mode: l.entry.Mode, Flags: queue.Persistent})
 	switch {
-	case !h.View().HasTimedLocks():
-		err = ErrFormatLevel
 	case err != nil:
 	case (terms.Key != 0 && l.entry.IsPersistent()) || l.unclaimedGrant() != nil:
 		err = ErrFlags

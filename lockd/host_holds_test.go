@@ -8,7 +8,6 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -26,14 +25,6 @@ func (r *rig) mustFail(err, want error) {
 	if !errors.Is(err, want) {
 		r.Fatalf("the error is %v, want %v", err, want)
 	}
-}
-
-func TestHoldOptionsRequireFormatLevel(t *testing.T) {
-	bubbleAtLevel(t, state.TimedLockLevel-1, lockd.Config{}, func(r *rig) {
-		ino := r.make("/a")
-		r.mustFail(r.h.SetHoldOptions(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
-		r.mustFail(r.h.ReclaimHold(call(1), new(lockd.Lock), lockd.HoldClaim{Ino: ino}), lockd.ErrFormatLevel)
-	})
 }
 
 func TestKeyServesOnlyItsUser(t *testing.T) {

@@ -58,8 +58,7 @@ const Forever time.Duration = math.MaxInt64
 //   - ErrBusy: NoQueue was set and the lock is not available.
 //   - ErrTimeout, ErrInterrupted: the request was withdrawn.
 //   - ErrDeadlock: the request waits for its own process, or is the youngest in a cycle.
-//   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, ErrFormatLevel, state.NotFound: the request was
-//     not accepted.
+//   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, state.NotFound: the request was not accepted.
 //   - ErrCannotFence: the lock is fenced, and the guard refused the holder.
 //   - ErrLost: l was lost earlier and has not been released.
 func (h *Host) Lock(c *Call, l *Lock, r Request) error {

@@ -15,9 +15,8 @@ import (
 // orphanedReason is the reason given in the release notice when a process closes a persistent lock.
 const orphanedReason = "it stays as an orphan lock"
 
-// checkPersistent validates a request or conversion that involves a persistent lock. The cluster's
-// format level must support such locks. The lock cannot have a TTL, because an orphan has no host
-// to run the timer.
+// checkPersistent validates a request or conversion that involves a persistent lock. The lock
+// cannot have a TTL, because an orphan has no host to run the timer.
 //
 // Conflicts between orphans are checked by the state, not here. They can arise when one process
 // locks a directory and a file below it in conflicting modes. Making both locks persistent fails
@@ -26,8 +25,6 @@ func (h *Host) checkPersistent(l *Lock, r *Request) error {
 	switch {
 	case r.Flags&queue.Persistent == 0 && !l.entry.IsPersistent():
 		return nil
-	case !h.View().HasPersistentLocks():
-		return ErrFormatLevel
 	case r.TTL != Forever && (r.TTL != 0 || l.ttl() != nil):
 		return ErrFlags
 	}

@@ -10,9 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/state/statetest"
 )
 
 func persistent(ino uint64) lockd.Request {
@@ -33,12 +31,9 @@ func (r *rig) mustHaveRecords(areOrphans ...bool) {
 	}
 }
 
-func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
-	bubbleAtLevel(t, 2, lockd.Config{}, func(r *rig) {
+func TestPersistentLockCannotHaveATTL(t *testing.T) {
+	bubble(t, func(r *rig) {
 		req := persistent(r.make("/a"))
-		r.request(1, req).mustEnd(lockd.ErrFormatLevel)
-		r.log.Command(statetest.RaiseLevel(state.NewestLevel))
-		synctest.Wait()
 		req.TTL = time.Second
 		r.request(1, req).mustEnd(lockd.ErrFlags)
 		r.mustBeEmpty()

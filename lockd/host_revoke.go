@@ -58,14 +58,14 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 	}
 	switch isPersistent := l.Flags&queue.Persistent != 0; {
 	case held && l.Host == h.cfg.Name:
-	case held && isPersistent && h.View().HasSynchronousRevoke():
+	case held && isPersistent:
 		_, err := h.Barrier(c)
 		return err
 	case isPersistent:
 		return h.persistent.finishRevocation(c, l, reason)
 	case !held:
 		// The lock may have become a keyed lock since it was listed.
-		if l.Host != h.cfg.Name && h.View().HasTimedLocks() {
+		if l.Host != h.cfg.Name {
 			if err := h.AwaitLinearizable(c); err != nil {
 				return err
 			}

@@ -9,9 +9,9 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // cached are recalled, which may take up to a second. Removing a non-empty directory always fails
 // with state.NotEmpty, whatever is locked below it.
 //
-// If op.Posix is set, local locks do not prevent the removal of a file. At format level 2 and
-// above, the same is true of remote locks that have Lock.OutlivesName set. op.Posix is ignored if
-// [state.View.LocksProtectName] is true for the node.
+// If op.Posix is set, local locks do not prevent the removal of a file. The same is true of remote
+// locks that have Lock.OutlivesName set. op.Posix is ignored if [state.View.LocksProtectName] is
+// true for the node.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	return h.nodeChanger.remove(c, op)
 }

@@ -99,9 +99,6 @@ func (h *Host) hasExpiredTTL(l *Lock) bool {
 // Update returns the same errors as Commit. If it returns ErrNoQuorum, the update may still take
 // effect later. It cannot take effect once someone else has locked the files.
 func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
-	if !h.View().HasUpdates() {
-		return ErrFormatLevel
-	}
 	if err := h.CheckLock(l); err != nil {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ValueKind says how long the values last that are committed under a lock. Below
-// state.KeyFileLevel, every value is an OrdinaryValue. The numbers are handed over in a reload.
+// ValueKind says how long the values last that are committed under a lock. The numbers are handed
+// over in a reload.
 type ValueKind uint8
 
 const (
@@ -20,7 +20,7 @@ const (
 
 // applyValueKind makes a commit under l store a value of l's kind. l may be nil.
 func (h *Host) applyValueKind(l *Lock, commit *statepb.Commit) {
-	if l == nil || !h.View().HasKeyFiles() {
+	if l == nil {
 		return
 	}
 	h.mu.Lock()

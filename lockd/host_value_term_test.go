@@ -7,7 +7,6 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -86,14 +85,5 @@ func TestTermKeepsAValueThatItDidNotWrite(t *testing.T) {
 		r.h.Release(r.lead(ino, ""))
 		synctest.Wait()
 		r.expectValue(r.h, ino, "setting")
-	})
-}
-
-func TestTermValueIsOrdinaryAtLevel5(t *testing.T) {
-	bubbleAtLevel(t, state.KeyFileLevel-1, lockd.Config{}, func(r *rig) {
-		ino := r.make("/leader")
-		r.h.Release(r.lead(ino, "address"))
-		synctest.Wait()
-		r.expectValue(r.h, ino, "address")
 	})
 }

@@ -34,7 +34,7 @@ const (
 )
 
 // refusableFlag marks a lock in the answer of Host.LocalHolders whose try-lock may yet be refused.
-// A process cannot request that flag, and a host of version 0.12 refuses no such try-lock.
+// A process cannot request that flag.
 const refusableFlag = queue.Try
 
 // LateGrant describes a lock whose open(2) has waited for another holder; see

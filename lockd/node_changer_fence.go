@@ -11,10 +11,6 @@ import (
 )
 
 func (nc *nodeChanger) changeFence(c *Call, ino uint64, cmd *statepb.Command) error {
-	if !nc.View().LevelPermitsXattr(state.XattrFence, cmd.GetSetXattr().GetValue()) {
-		return ErrFormatLevel
-	}
-
 	// Try without the lock first: the state accepts the command if it changes nothing.
 	if _, err := nc.host.Execute(c, cmd); err != state.Busy {
 		return err

@@ -26,10 +26,6 @@ type Adoption struct {
 const orphanWaitTimeout = time.Second
 
 func (ps *persistentLocks) adopt(c *Call, l *Lock, a Adoption) error {
-	if !ps.View().HasPersistentLocks() {
-		return ErrFormatLevel
-	}
-
 	// The local view already has all of this host's persistent locks, so skip the barrier if there
 	// is nothing to adopt. Scanning many slots then costs no log entries.
 	if a.ThisHostOnly {

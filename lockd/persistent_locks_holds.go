@@ -29,9 +29,6 @@ func (ps *persistentLocks) reclaimHold(c *Call, l *Lock, claim HoldClaim) error 
 // yet, findHold waits up to orphanWaitTimeout for it to become one. Its creator may have just
 // closed the descriptor, and close(2) returns before the daemon handles the close.
 func (ps *persistentLocks) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error) {
-	if !ps.View().HasTimedLocks() {
-		return nil, ErrFormatLevel
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), orphanWaitTimeout)
 	defer cancel()
 	if _, err := ps.host.Barrier(c); err != nil {

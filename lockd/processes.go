@@ -65,23 +65,19 @@ type Owner interface {
 type localProcesses struct {
 	inheritance *process.InheritanceCache
 	machine     *process.StuckChecker
-	view        func() *state.View
 }
 
 func (m localProcesses) ReadInfo(tid uint32) (process.Info, error) {
 	info, err := process.ReadInfo(tid)
-	info.Comm = m.withJob(tid, info.Comm)
+	info.Comm = withJob(tid, info.Comm)
 	return info, err
 }
 
 func (localProcesses) Tgid(tid uint32) uint32 { return process.Tgid(tid) }
 
-func (m localProcesses) Comm(tid uint32) string { return m.withJob(tid, process.Comm(tid)) }
+func (localProcesses) Comm(tid uint32) string { return withJob(tid, process.Comm(tid)) }
 
-func (m localProcesses) withJob(tid uint32, comm string) string {
-	if !m.view().HasJobNames() {
-		return comm
-	}
+func withJob(tid uint32, comm string) string {
 	return state.JoinProcessName(comm, process.JobOf(tid, comm))
 }
 

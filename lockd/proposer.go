@@ -199,9 +199,6 @@ func (p *proposer) queueTogether(first, second *statepb.Command) {
 // addLimits copies this host's lock limits into a persistent-lock or byte-range command, because
 // the state enforces the limits for those locks.
 func (p *proposer) addLimits(cmd *statepb.Command) {
-	if !p.View().HasUserLimits() {
-		return
-	}
 	userLimit := uint64(p.cfg.Limits.UserLocks)
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Persist:

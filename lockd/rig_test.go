@@ -22,7 +22,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/state/statetest"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -44,14 +43,8 @@ func bubble(t *testing.T, f func(r *rig)) { bubbleWith(t, lockd.Config{}, f) }
 
 func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 	t.Helper()
-	bubbleAtLevel(t, state.NewestLevel, cfg, f)
-}
-
-// bubbleAtLevel runs a test with one host in a cluster that has the given format level.
-func bubbleAtLevel(t *testing.T, level uint32, cfg lockd.Config, f func(r *rig)) {
-	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
-		r := &rig{T: t, log: lockdtest.NewFrom(statetest.AtLevel(level)), procs: newProcesses()}
+		r := &rig{T: t, log: lockdtest.New(), procs: newProcesses()}
 		t.Cleanup(r.log.Close)
 		r.h, r.m = r.start(cfg)
 		f(r)

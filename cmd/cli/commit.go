@@ -50,8 +50,8 @@ missing or has never been written has generation 0.`,
 			return nil
 		},
 		Annotations: exitCodes("0   all values were stored", "1   a condition failed, or the lock was not granted in time (or the code set with -E)",
-			"64  usage error", "65  no permission, too large, two names for one file, waiting would deadlock, DIR is ephemeral,",
-			"    or the format level is too low",
+			"64  usage error", "65  no permission, too large, two names for one file, waiting would deadlock,",
+			"    or DIR is ephemeral",
 			"66  DIR or a FILE cannot be opened, or NAME is not usable as a file name", "69  DIR is not in a lockfs mount", "73  no space left, or read-only",
 			"74  the lock was lost or the cluster did not respond; either all values were stored or none"),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -128,7 +128,7 @@ func commitError(dir string, err error) error {
 		e.Do = "setting a value requires write permission, and a condition requires read permission"
 	case errno == unix.EMEDIUMTYPE:
 		e.What = "the directory is ephemeral, so each value would be deleted with its file's next lock"
-		e.Do = fmt.Sprintf("once no program of 0.12 relies on that, let it keep values: setfattr -n %s -v %s %s",
+		e.Do = fmt.Sprintf("unless a program relies on that, let it keep values: setfattr -n %s -v %s %s",
 			state.XattrEphemeral, state.EphemeralKeys, dir)
 		e.Code = exit.Refused
 	case errno == unix.EISDIR:
@@ -153,8 +153,6 @@ func commitError(dir string, err error) error {
 		e.Code = exit.Refused
 	case errno == unix.EIO:
 		e.Do = "either all values were stored or none; read them before you try again"
-	case errno == unix.EOPNOTSUPP:
-		return exit.LevelTooLow("commit", dir)
 	}
 	return e
 }

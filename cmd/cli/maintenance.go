@@ -31,7 +31,7 @@ listed again if it is healthy.`,
   lockfs maintenance --end /locks/web/web1`,
 		Args: argumentCount(1, 2, "DIR/NAME"),
 		Annotations: exitCodes("0   success", "64  usage error, such as an empty REASON",
-			"65  no permission, REASON is too long, or the cluster's format level is below 6",
+			"65  no permission, or REASON is too long",
 			"66  there is no such member or, with --end, it is not in maintenance",
 			"69  DIR is not in a lockfs mount, or its daemon is not running", "74  this host cannot reach its cluster"),
 		ValidArgsFunction: completeFirstArgumentAsPath,
@@ -93,8 +93,6 @@ func explainMaintenanceError(path, file string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, unix.EOPNOTSUPP):
-		return exit.LevelTooLow("maintenance", path)
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ESTALE):
 		e.What = "no such member"
 		e.Do = "lockfs services lists the members"

@@ -201,8 +201,7 @@ struct lockfs_entries {
 };
 
 /* Manages holds, and keyed locks, which survive an outage. "Terms" means their hold options; see
-   terms.go for details. EOPNOTSUPP below format level 5, and ENOKEY if the calling user has no
-   such lock. */
+   terms.go for details. ENOKEY if the calling user has no such lock. */
 enum lockfs_terms_op {
 	LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD /* 5 is reserved */
 };

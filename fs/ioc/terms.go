@@ -41,8 +41,7 @@ const (
 )
 
 // Terms is the argument of CmdTerms, which implements `lockfs hold` and `lockfs run --max-outage`.
-// "Terms" is an older word for hold options: a duration (Time), a note and a key. The command needs
-// format level 5 (EOPNOTSUPP otherwise).
+// "Terms" is an older word for hold options: a duration (Time), a note and a key.
 //
 // A persistent lock with these options expires once it has been an orphan for Time. Without a key,
 // it is a hold. With a key, it can be adopted only by presenting that key. Revoking a keyed lock

@@ -32,7 +32,6 @@ const UpdateTTL = 10 * time.Second
 //	E2BIG        the whole Update is too large
 //	EBUSY        a file is a member, or in its lock delay
 //	EMEDIUMTYPE  the directory has user.lockfs.ephemeral=1, so the values would vanish
-//	EOPNOTSUPP   the cluster's format level is below 3
 //	EIO          the lock is lost, or the commit timed out
 //
 // An Update whose commit timed out may still be applied later, but never partially.

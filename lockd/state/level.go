@@ -37,10 +37,6 @@ func (v *View) SharesUnlinkedFiles() bool { return v.level >= 2 }
 // format level 1.
 func (v *View) ReservesLockName() bool { return v.level < 2 }
 
-// ChecksRenameTarget reports whether the format level lets a Rename specify which node it expects
-// to replace.
-func (v *View) ChecksRenameTarget() bool { return v.level >= 2 }
-
 // HasPersistentLocks reports whether the format level supports locks that outlive their process.
 func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 
@@ -57,18 +53,10 @@ func (v *View) HasInheritedLockDelays() bool { return v.level >= 4 }
 // at the same path, even if the file is removed and recreated.
 func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 
-// HasDirectoryDescriptorLocks reports whether a directory can be locked through its own file
-// descriptor. At older format levels, some daemons may not support such locks.
-func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
-
 // RefusesRenameOfLockedNames reports whether another session's lock can prevent a rename with POSIX
 // semantics, even within one directory. This applies only to nodes for which
 // [View.LocksProtectName] is true.
 func (v *View) RefusesRenameOfLockedNames() bool { return v.level >= 4 }
-
-// HasSetAttrByWriter reports whether the format level supports the SetAttr.ByWriter field. That
-// field says that a file's attributes are being changed while the file is open for writing.
-func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
 
 // HasLinks reports whether the format level supports hard and symbolic links.
 func (v *View) HasLinks() bool { return v.level >= 4 }
@@ -76,10 +64,6 @@ func (v *View) HasLinks() bool { return v.level >= 4 }
 // HasUserLimits reports whether the format level supports per-user limits (see [Usage]). Such a
 // level also reserves some of the cluster's capacity for the root user.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
-
-// HasSynchronousRevoke reports whether every host waits for the state to drop a persistent lock's
-// record before it acknowledges the lock's revocation.
-func (v *View) HasSynchronousRevoke() bool { return v.level >= 4 }
 
 // HasAskInUse reports whether the format level lets a waiting session ask whether the locks that
 // block it are in use.
@@ -95,11 +79,7 @@ func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 
 // HasTimedLocks reports whether the format level has the state's clock, and supports [HoldOptions]
 // (a duration, note and key) on persistent locks.
-func (v *View) HasTimedLocks() bool { return v.level >= TimedLockLevel }
-
-// TimedLockLevel is the first format level that supports hold options, and with them holds and
-// keyed locks.
-const TimedLockLevel = 5
+func (v *View) HasTimedLocks() bool { return v.level >= 5 }
 
 // carriesUserLimit reports whether a command sets any of the fields that were added for per-user
 // limits. Older format levels lack these fields; see [View.HasUserLimits].

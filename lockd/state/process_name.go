@@ -2,13 +2,9 @@ package state
 
 import "strings"
 
-// Commands, reports and records store a process name in a field called comm. With HasJobNames, the
-// name may be followed by a NUL and the name of the job that the process runs under its lock, as
+// Commands, reports and records store a process name in a field called comm. From format level 5 on,
+// the name may be followed by a NUL and the name of the job that the process runs under its lock, as
 // with `lockfs run`. A process name itself never contains a NUL.
-
-// HasJobNames reports whether the format level allows a job name to be appended to a process name.
-// See [JoinProcessName].
-func (v *View) HasJobNames() bool { return v.level >= 5 }
 
 // JoinProcessName encodes a process name and an optional job name as one string.
 func JoinProcessName(comm, job string) string {

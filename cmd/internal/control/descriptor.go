@@ -21,9 +21,6 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 		return 0, info, exit.Usagef(op, "%q is not the number of a descriptor; open the file first, as in exec 9<>FILE, and pass 9", arg)
 	}
 	if info, err = ioc.InfoOf(fd); err != nil {
-		if errors.Is(err, unix.EOPNOTSUPP) { // a directory
-			return 0, info, exit.LevelTooLow(op, exit.FD(fd))
-		}
 		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {
 			err = unix.ENOTTY // other file systems reject the ioctl with these errors
 		}

@@ -3,36 +3,15 @@ package daemon
 import (
 	"fmt"
 
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// setLimits applies the cluster-wide limits from this host's settings. If the cluster's format
-// level is too low for per-user limits, setPendingLimits applies those later.
+// setLimits applies the cluster-wide limits from this host's settings.
 func (d *daemon) setLimits() error {
-	if err := d.proposeLimits(d.o.ClusterLimits); err != nil || d.o.UserLimits == nil {
+	if err := d.proposeLimits(d.o.ClusterLimits); err != nil {
 		return err
 	}
-	d.hasPendingUserLimits.Store(true)
-	if !d.host.View().HasUserLimits() {
-		d.log.Warn("--max-user-nodes and --max-user-bytes take effect once the cluster has format level 4; see lockfs upgrade")
-	} else if d.hasPendingUserLimits.Swap(false) {
-		return d.proposeLimits(d.o.UserLimits)
-	}
-	return nil
-}
-
-// setPendingLimits proposes the per-user limits that setLimits had to defer because the format
-// level was too low. It is called after every applied log entry, and does nothing until the level
-// supports them. It makes the proposal in a new goroutine, which exits within --op-timeout.
-func (d *daemon) setPendingLimits(uint64, []state.Change, []any) {
-	if d.hasPendingUserLimits.Load() && d.host.View().HasUserLimits() && d.hasPendingUserLimits.Swap(false) {
-		go func() {
-			if err := d.proposeLimits(d.o.UserLimits); err != nil {
-				d.log.Error("--max-user-nodes and --max-user-bytes are not set; run lockfs reload", "err", err)
-			}
-		}()
-	}
+	return d.proposeLimits(d.o.UserLimits)
 }
 
 func (d *daemon) proposeLimits(l *statepb.SetLimits) error {

@@ -200,7 +200,6 @@ func (d *daemon) importHandover(c *socket.Conn, a takeover.Response, h *takeover
 	if err := h.CheckMemory(d.host.Memory().Limit()); err != nil {
 		return err
 	}
-	d.host.OnChange(d.setPendingLimits)
 	d.host.OnChange(d.warnOfFullTree)
 	if err := d.host.ImportSession(v, h.Host); err != nil {
 		return err

@@ -65,13 +65,6 @@ func FlagText(err error) string {
 // from the error's errno.
 func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, Err: err} }
 
-// LevelTooLow returns the error for a request that needs a higher format level than the cluster
-// has.
-func LevelTooLow(op, path string) *Error {
-	return &Error{Op: op, Path: path, What: "the format level of the cluster is too low for this",
-		Do: "run lockfs upgrade to see what is holding it back", Code: Refused}
-}
-
 // DaemonTooOld returns the error for a request that the running daemon does not know.
 func DaemonTooOld(op, path string) *Error {
 	return &Error{Op: op, Path: path, What: "the daemon is too old for this command",
@@ -129,6 +122,7 @@ var meanings = []meaning{
 	{syscall.ESTALE, Refused, "the value changed under the lock, or the file was removed", "read it again"},
 	{syscall.EINVAL, Refused, "not valid for this descriptor", "lockfs token and lockfs convert need one that holds a lock"},
 	{syscall.ENOTEMPTY, Refused, "not empty", "remove its contents first"},
+	{syscall.EOPNOTSUPP, Refused, "not supported", "if an upgrade is incomplete, lockfs upgrade shows what is holding it back"},
 	{syscall.ENOTTY, Unavailable, "not a file in a lockfs mount", "open a file below the mount point of lockfs mount"},
 	{syscall.EBADF, Usage, "not open", "open it in the shell first, as in: exec 9<>/locks/a"},
 	{syscall.ENOENT, NoInput, "no such file or directory", "create a lock with touch, or a directory of locks with mkdir"},

@@ -30,11 +30,6 @@ func (o *options) runCommand(path string, argv []string) error {
 	}
 
 	process.DeclareJob(jobName(argv, o.shell != nil))
-	if o.outage.limit != 0 {
-		if err := checkHoldLevel(path); err != nil {
-			return err
-		}
-	}
 
 	if err := o.checkFileIsPossible(path); err != nil {
 		return err

@@ -54,7 +54,7 @@ func newCommand() (*cobra.Command, *options) {
   1    not granted in time, or the orphan lock has a different mode (or the code set with -E);
        with --once-per, also if CMD was skipped although this period's run has not succeeded
   64   usage error, --grace is too long, or DIR has a different number of slots
-  65   waiting would deadlock, no permission for the mode, or the format level is too low;
+  65   waiting would deadlock, or no permission for the mode;
        with --once-per, also if PATH belongs to another job, or a restore has lost its record
   66   PATH cannot be opened, or has no orphan lock to adopt
   69   CMD cannot be executed, or PATH is not in a lockfs mount

@@ -76,7 +76,7 @@ func HoldCommand() *cobra.Command {
 		Annotations: map[string]string{"exit": `  0    the hold was taken, extended or released
   1    the lock was not granted in time (or the code set with -E)
   64   usage error
-  65   no permission, your hold has a different mode, or the format level is too low
+  65   no permission, or your hold has a different mode
   66   PATH cannot be opened, or you have no hold on it to extend or release
   69   PATH is not in a lockfs mount
   73   PATH cannot be created
@@ -170,15 +170,11 @@ func (o *holdOptions) limitWait() {
 	}
 }
 
-// holdFileOf returns the lock file for path, or an error if the cluster does not support holds. As
-// a side effect, it sets the name that lock listings show for this process to "hold".
+// holdFileOf returns the lock file for path. As a side effect, it sets the name that lock listings
+// show for this process to "hold".
 func holdFileOf(path string) (string, error) {
 	process.DeclareJob(holdJob)
-	file, err := lockFileOf(path)
-	if err != nil {
-		return "", err
-	}
-	return file, checkHoldLevel(file)
+	return lockFileOf(path)
 }
 
 // takeHold takes a new hold, or replaces the duration and note of the caller's existing one.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -20,20 +19,6 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/state"
 )
-
-// checkHoldLevel returns an error if the cluster's format level does not support hold options, so
-// that the caller fails before creating a file or waiting for a lock. If the level cannot be read,
-// the check passes and the daemon rejects the options later.
-func checkHoldLevel(path string) error {
-	text := queryMount(path, func(m control.Mount, _ string) string {
-		status, _ := m.Status("run")
-		return status.Get("format-level")
-	})
-	if level, err := strconv.Atoi(text); err == nil && level < state.TimedLockLevel {
-		return exit.LevelTooLow("run", path)
-	}
-	return nil
-}
 
 // findHoldAround looks for a hold or an orphaned keyed lock on the given lock file or on a
 // directory above it.
@@ -89,8 +74,6 @@ func openWithoutLock(file string) (int, error) {
 func holdError(path string, err error) error {
 	e := exit.Of("run", path, err)
 	switch {
-	case errors.Is(err, unix.EOPNOTSUPP):
-		return exit.LevelTooLow("run", path)
 	case errors.Is(err, unix.EIO):
 		e.What = describeNoContact(path) // if empty, the default message is used
 	case errors.Is(err, lockfile.ErrView):

@@ -49,8 +49,7 @@ func (o *options) withDirectory(path string, lock func(target string) error) err
 		if err == nil {
 			err = lock(file)
 		}
-		// The directory can be removed before its lock is requested: by rmdir(2), by a job, or when
-		// a hold ends on a host of version 0.12.
+		// The directory can be removed before its lock is requested: by rmdir(2), or by a job.
 		wasRemoved := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE)
 		if !wasRemoved || attempt == maxDirectoryAttempts {
 			return err

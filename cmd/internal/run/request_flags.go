@@ -116,9 +116,6 @@ func (w WaitFlags) Error(op, path string, err error) error {
 		}
 	}
 
-	if errors.Is(err, unix.EOPNOTSUPP) {
-		return exit.LevelTooLow(op, path)
-	}
 	e := exit.Of(op, path, err)
 	if errors.Is(err, unix.EACCES) {
 		e.Do = permissionAdvice(path)

@@ -114,9 +114,6 @@ func findRenamed(path string, inode uint64) (string, error) {
 // checkDaemon returns nil if the directory with descriptor dir is served by a running daemon.
 func checkDaemon(dir int) error {
 	_, err := ioc.InfoOf(dir)
-	if errors.Is(err, unix.EOPNOTSUPP) { // an old format level; a bare mount point gives ENOTTY
-		return nil
-	}
 	return err
 }
 

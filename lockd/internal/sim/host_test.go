@@ -104,8 +104,6 @@ func (h *host) Ephemeral(ino uint64) bool {
 
 func (h *host) IsEphemeralFile(ino uint64) bool { return h.view.IsEphemeral(h.view.Node(ino)) }
 
-func (h *host) HasAskInUse() bool { return h.view.HasAskInUse() }
-
 // start starts the host's daemon, initially or after a crash.
 func (h *host) start() {
 	s := h.s

@@ -11,7 +11,7 @@ import (
 // command is applied.
 func (p *proc) linkFile(n *state.Node) {
 	s := p.h.s
-	if n.Dir || n.Name == "slow" || len(n.Links) >= 2 || !p.h.view.HasLinks() {
+	if n.Dir || n.Name == "slow" || len(n.Links) >= 2 {
 		return
 	}
 	op := &statepb.Make{Parent: n.Parent, Name: fmt.Appendf(nil, "n%d", s.rng.IntN(30)), Link: n.Ino}

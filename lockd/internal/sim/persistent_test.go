@@ -12,7 +12,7 @@ import (
 
 // randomPersistence occasionally returns the Persistent flag, if this run uses persistent locks.
 func (h *host) randomPersistence() queue.Flags {
-	if h.s.seed%3 == 1 && h.view.HasPersistentLocks() && h.s.chance(0.2) {
+	if h.s.seed%3 == 1 && h.s.chance(0.2) {
 		return queue.Persistent
 	}
 	return 0

@@ -97,7 +97,7 @@ func (p *proc) takeStep() {
 		case k.job != nil && s.chance(0.8):
 		case k.job != nil:
 			k.release()
-		case !k.IsPersistent() && k.writer == nil && p.h.view.HasTimedLocks() && p.h.randomPersistence() != 0:
+		case !k.IsPersistent() && k.writer == nil && p.h.randomPersistence() != 0:
 			k.setTerms()
 		case x == 9 && k.writer != nil:
 			k.endFencedHolder()
@@ -352,7 +352,7 @@ func (k *lock) commit() {
 	answered := false
 	h.propose(&statepb.Command{Op: &statepb.Command_Commit{Commit: &statepb.Commit{
 		Ino: k.Ino, BaseGeneration: base, Change: &statepb.Commit_Whole{Whole: []byte(value)},
-		OfKey: h.view.HasKeyFiles() && h.s.chance(0.5),
+		OfKey: h.s.chance(0.5),
 	}}}, func(c state.Change, known bool) {
 		answered = true
 		k.committing, k.proc.awaitsAnswer = false, false
@@ -561,7 +561,7 @@ func (p *proc) makeFile() {
 	}
 	p.propose(&statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{
 		Parent: p.randomDir(), Name: []byte(fmt.Sprintf("n%d", p.h.s.rng.IntN(30))), Lock: p.h.s.chance(0.7), Uid: p.uid(),
-		KeyFile: p.h.view.HasKeyFiles() && p.h.s.chance(0.5), KeepsFile: p.h.view.HasKeyFiles() && p.h.s.chance(0.2),
+		KeyFile: p.h.s.chance(0.5), KeepsFile: p.h.s.chance(0.2),
 	}}}, p.h.s.countOverQuota)
 }
 

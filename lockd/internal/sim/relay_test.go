@@ -30,7 +30,7 @@ type link struct {
 
 func (h *host) isVoter() bool { return h.id < h.s.cfg.voters }
 
-func (h *host) isRelayed() bool { return !h.isVoter() && h.view.HasRelays() }
+func (h *host) isRelayed() bool { return !h.isVoter() }
 
 // followers returns the hosts that use this host's current daemon as their relay.
 func (h *host) followers() (list []*host) {
@@ -98,7 +98,7 @@ func (h *host) searchRelay() {
 	for name, exists := search.Next(); exists; name, exists = search.Next() {
 		r := s.hosts[slices.Index(hostNames(s.hosts), name)]
 		switch {
-		case !r.isReachable() || !r.view.HasRelays() || !r.route().Admits(h.name):
+		case !r.isReachable() || !r.route().Admits(h.name):
 		case len(r.followers()) >= relayFanout:
 			s.Referrals++
 			search.Add(hostNames(r.followers()))

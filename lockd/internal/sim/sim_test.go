@@ -167,9 +167,6 @@ func (s *sim) run() {
 
 	s.startDraining()
 	s.runUntilQuiet(25 * second)
-	if s.cancelUnseenConversions() {
-		s.runUntilQuiet(25 * second)
-	}
 	s.checkNoWaits()
 	s.checkFinalState()
 }

@@ -22,7 +22,7 @@ func (p *proc) lockOpenFile() {
 		p.openFiles = p.openFiles[1:]
 		p.requestLockOf(n)
 		return
-	case !h.view.SharesUnlinkedFiles(), n == nil && h.ended[ino] == nil:
+	case n == nil && h.ended[ino] == nil:
 		// In the second case, the host missed the file's deletion and has no copy of it.
 		p.openFiles = p.openFiles[1:]
 		return

@@ -1,15 +1,14 @@
 package sim
 
 import (
-	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Half of the runs start at the newest format level. The rest start at the first level, with hosts
-// on an old version that supports only that level. In half of those runs all hosts are old, and in
-// the others only some are. Each old host is upgraded at a random time, or never. The leader raises
-// the level at a random moment, once all hosts support the next one.
+// Half of the runs start at the newest format level. The rest start at the last release's level,
+// with hosts on a version that supports only that level. In half of those runs all hosts are old,
+// and in the others only some are. Each old host is upgraded at a random time, or never. If there is
+// a newer level, the leader raises it at a random moment, once all hosts support it.
 
 func (s *sim) hasOldVersions() bool { return s.seed%4 >= 2 && !s.cfg.isOrderly }
 
@@ -20,6 +19,7 @@ func (s *sim) startVersions() {
 		s.raft.commitCommand(raiseCommand(state.NewestLevel))
 		return
 	}
+	s.raft.commitCommand(raiseCommand(state.OldestServedLevel))
 	s.scheduleRaise()
 }
 
@@ -31,7 +31,7 @@ func (h *host) chooseProgram() {
 		return
 	}
 	if s.seed%4 == 2 || (s.seed%4 == 3 && s.versions.IntN(2) == 0) {
-		h.reads = state.FirstLevel
+		h.reads = state.OldestServedLevel
 		s.schedule(int64(s.versions.ExpFloat64()*float64(s.cfg.length))/4, h.upgrade)
 	}
 }
@@ -77,31 +77,6 @@ func (s *sim) raiseLevel() {
 	if leader := s.raft.leader; leader != nil {
 		leader.appendEntry(state.EncodeEntry([]*statepb.Command{raiseCommand(next)}))
 	}
-}
-
-// cancelUnseenConversions cancels the waits that the deadlock search of an old format level cannot
-// follow, and reports whether there were any. These are conversions from NL that yield to a recall.
-// That search is frozen, so a run whose level was never raised can end in such a deadlock.
-func (s *sim) cancelUnseenConversions() (hasCanceled bool) {
-	if s.raft.view.SeesConversionsFromNL() {
-		return false
-	}
-	for _, h := range s.hosts {
-		for _, p := range h.procs {
-			k := p.waitingLock
-			if k == nil || k.Mode != queue.NL {
-				continue
-			}
-			if hostLock := h.table.HostLockOf(k.WaitsAt()); hostLock.Wanted != queue.None && k.WaitsForHostLock() {
-				s.tracef("format level %d cannot see what %v waits for", s.raft.view.Level(), k)
-				h.tickIfDue()
-				k.cancel()
-				h.flush()
-				hasCanceled = true
-			}
-		}
-	}
-	return hasCanceled
 }
 
 // checkLevel checks that the host has not applied a format level that its version does not support.

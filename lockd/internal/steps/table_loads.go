@@ -347,8 +347,6 @@ func (h *host) Ephemeral(uint64) bool { return false }
 
 func (h *host) IsEphemeralFile(uint64) bool { return false }
 
-func (h *host) HasAskInUse() bool { return true }
-
 func (h *host) makeNode(dir uint64) uint64 {
 	ino := state.Root + uint64(len(h.parents))
 	h.parents[ino] = dir

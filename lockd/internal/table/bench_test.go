@@ -17,7 +17,6 @@ type fakeTree map[uint64]uint64
 func (s fakeTree) Parent(ino uint64) (uint64, bool) { p, ok := s[ino]; return p, ok }
 func (s fakeTree) IsEphemeralFile(uint64) bool      { return false }
 func (s fakeTree) Ephemeral(uint64) bool            { return false }
-func (s fakeTree) HasAskInUse() bool                { return true }
 
 // grantAll applies all of the table's proposals, granting them as the state would if there were no
 // other hosts. It returns the resulting events.

@@ -19,8 +19,6 @@ type Tree interface {
 	Ephemeral(ino uint64) bool
 	// IsEphemeralFile reports whether the release of its last lock would delete the file ino.
 	IsEphemeralFile(ino uint64) bool
-	// HasAskInUse reports whether the cluster's format level supports the AskInUse command.
-	HasAskInUse() bool
 }
 
 // Config holds a table's limits and timeouts. Tree is required; for every other field, zero selects

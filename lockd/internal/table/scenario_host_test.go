@@ -39,7 +39,6 @@ func (h *host) Parent(ino uint64) (uint64, bool) {
 func (h *host) Ephemeral(uint64) bool { return false }
 
 func (h *host) IsEphemeralFile(uint64) bool { return false }
-func (h *host) HasAskInUse() bool           { return true }
 
 func (h *host) WaitID(l *table.Lock) uint64 {
 	if k := l.User.(*lock); k.isWaitReported {

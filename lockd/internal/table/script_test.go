@@ -19,9 +19,6 @@ import (
 // TestScripts runs the golden scripts in testdata, with several hosts sharing one state. A lock is
 // named OWNER or OWNER.NAME; locks with the same OWNER belong to one process. Proposals are applied
 // by `run`, or immediately after `auto on`.
-//
-// A script runs at the newest format level. A script about an old rule begins with the command
-// `start-level N`, and its name begins with "level".
 func TestScripts(t *testing.T) { runScripts(t, false) }
 
 func TestScriptsWithProcessIndexes(t *testing.T) { runScripts(t, true) }
@@ -68,7 +65,6 @@ type world struct {
 	auto    bool
 	now     int64
 
-	startLevel  uint32
 	reservedIno uint64 // see Config.IsReserved
 }
 
@@ -92,7 +88,7 @@ type namedLock struct {
 func (n *namedLock) owner() string { o, _, _ := strings.Cut(n.name, "."); return o }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, state: state.New(), startLevel: state.NewestLevel, locks: map[string]*namedLock{}}
+	w := &world{t: t, state: state.New(), locks: map[string]*namedLock{}}
 	w.view = w.state.View()
 	return w
 }
@@ -111,8 +107,6 @@ func (w *world) Ephemeral(ino uint64) bool {
 	n := w.view.Node(ino)
 	return n != nil && n.Ephemeral
 }
-
-func (w *world) HasAskInUse() bool { return w.view.HasAskInUse() }
 
 func (w *world) View() *state.View { return w.view }
 
@@ -198,7 +192,7 @@ func (w *world) path(ino uint64) string {
 // format level.
 func (w *world) apply(cmds ...*statepb.Command) []state.Change {
 	if w.index == 0 {
-		cmds = slices.Insert(cmds, 0, statetest.RaiseLevel(w.startLevel))
+		cmds = slices.Insert(cmds, 0, statetest.RaiseLevel(state.NewestLevel))
 	}
 	w.index++
 	changes, err := w.state.Apply(w.index, state.EncodeEntry(cmds))
@@ -430,11 +424,6 @@ func (w *world) runCommand(cmd string, args []string) {
 		w.reservedIno = w.ino(args[0])
 	case "lock", "lock-posix":
 		w.lock(args, cmd == "lock-posix")
-	case "start-level": // LEVEL
-		if w.index > 0 {
-			w.fatalf("start-level must be the first command")
-		}
-		w.parseNumber(args[0], &w.startLevel)
 	case "convert":
 		w.convert(args)
 	case "release":

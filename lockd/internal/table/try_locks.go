@@ -41,7 +41,7 @@ func (l *Lock) isTryLockBehindRaise() bool {
 // Most try-locks need no such query, because they find out by trying to raise the host lock. A
 // try-lock cannot do that while an earlier request is waiting for a raise.
 func (t *Table) askInUse(l *Lock) {
-	if l.waiting.inUseQuery == queryNotProposed && l.isTryLockBehindRaise() && t.cfg.Tree.HasAskInUse() {
+	if l.waiting.inUseQuery == queryNotProposed && l.isTryLockBehindRaise() {
 		l.waiting.inUseQuery = queryProposed
 		op := &statepb.Command_AskInUse{AskInUse: &statepb.AskInUse{Ino: l.WaitsAt()}}
 		t.propose(pendingCommand{command: &statepb.Command{Op: op}, tryLock: l})

@@ -11,12 +11,9 @@ import (
 // New returns the state of a new cluster, which has the newest format level. It has applied one
 // entry, which raised the level. In contrast, state.New has the first level, because stored logs
 // are replayed from there.
-func New() *state.State { return AtLevel(state.NewestLevel) }
-
-// AtLevel is like New, but for a test of an older format level.
-func AtLevel(level uint32) *state.State {
+func New() *state.State {
 	s := state.New()
-	if _, err := s.Apply(1, state.EncodeEntry([]*statepb.Command{RaiseLevel(level)})); err != nil {
+	if _, err := s.Apply(1, state.EncodeEntry([]*statepb.Command{RaiseLevel(state.NewestLevel)})); err != nil {
 		panic(err)
 	}
 	return s

@@ -53,7 +53,7 @@ func TestEveryWorkloadUnderEveryFault(t *testing.T) {
 func runRound(t *testing.T, kind faultKind) {
 	fixture.NeedPrograms(t, "cc")
 	harness.UseOwnSharedMemory(t)
-	r := startRound(t, startCluster(t, kind), kind)
+	r := startRound(t, startCluster(t), kind)
 	r.awaitProgress()
 
 	host := int(effort.Seed(t) % uint64(len(r.cluster.Hosts)))
@@ -74,18 +74,12 @@ func runRound(t *testing.T, kind faultKind) {
 	r.finish()
 }
 
-// oldLevel is the format level at which a round of the kind needsOldLevel starts.
-const oldLevel = 3
-
 // startCluster starts three hosts.
-func startCluster(t *testing.T, kind faultKind) *harness.Cluster {
+func startCluster(t *testing.T) *harness.Cluster {
 	c := harness.PrepareCluster(t, harness.ClusterOptions{
 		TTL: sessionTTL, Network: true, Views: []string{"lock", "posix"},
 		Args: func(int, string) []string { return []string{"--insecure", "--op-timeout", opTimeout.String()} },
 	})
-	if kind == needsOldLevel {
-		c.Hosts[0].PrepareOldCluster(oldLevel)
-	}
 	for _, d := range c.Hosts {
 		d.ExpectFenceGuard()
 		d.Launch()

@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/support/clientproc"
 	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
@@ -35,10 +34,9 @@ type faultKind int
 const (
 	keepsLocks faultKind = iota
 	losesLocks
-	needsOldLevel // the cluster starts at an older format level; no lock is lost
 )
 
-var kindNames = [...]string{keepsLocks: "no loss", losesLocks: "loss", needsOldLevel: "older level"}
+var kindNames = [...]string{keepsLocks: "no loss", losesLocks: "loss"}
 
 var faults = []fault{
 	{name: "reload", cause: reload, short: 6, whole: 1000, isInARow: true},
@@ -60,7 +58,6 @@ var faults = []fault{
 	{name: "killed under a long command", cause: killUnderWriter, kind: losesLocks, whole: 6},
 	{name: "cut just shorter than --max-outage", cause: cutJustShorter, kind: losesLocks, whole: 3},
 	{name: "cut just longer than --max-outage", cause: cutJustLonger, kind: losesLocks, whole: 3},
-	{name: "level raised", cause: raiseLevel, kind: needsOldLevel, whole: 1},
 }
 
 // count returns how many times to inject the fault, based on LOCKFS_CHAOS.
@@ -243,15 +240,4 @@ func killLeader(r *round, _ int) {
 	leader := r.cluster.Leader()
 	r.expectLoss(leader)
 	r.cluster.Hosts[leader].Kill()
-}
-
-func raiseLevel(r *round, host int) {
-	r.cluster.Hosts[host].MustRunScript(r.t, "$BIN upgrade --now --mount $M")
-	for _, d := range r.cluster.Hosts {
-		harness.WaitUntil(r.t, limit, "the newest format level", func() (string, bool) {
-			level := d.Status()["format-level"]
-			return level, level == fmt.Sprint(state.NewestLevel)
-		})
-	}
-	r.isLevelLow = false
 }

@@ -63,8 +63,6 @@ func countByLink(p *process) error {
 		err = unix.Symlink(filepath.Base(own), lock)
 	}
 	switch {
-	case errors.Is(err, unix.EPERM):
-		return unix.EOPNOTSUPP // links need a newer format level
 	case errors.Is(err, unix.EEXIST):
 		if err := unix.Stat(lock, &holder); err != nil && !errors.Is(err, unix.ENOENT) {
 			return os.NewSyscallError("stat", err)

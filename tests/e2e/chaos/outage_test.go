@@ -1,9 +1,7 @@
 package chaos
 
 import (
-	"errors"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -32,11 +30,7 @@ func writeThroughOutages(p *process) error {
 			return err
 		}
 	}
-	err := p.write(harness.Binary(), "run", "-q", "--max-outage", maxOutage.String(), p.lockPath())
-	if _, exited := errors.AsType[*exec.ExitError](err); exited && strings.Contains(err.Error(), "format level") {
-		return unix.EOPNOTSUPP
-	}
-	return err
+	return p.write(harness.Binary(), "run", "-q", "--max-outage", maxOutage.String(), p.lockPath())
 }
 
 // cutJustShorter partitions a host for almost as long as `lockfs run --max-outage` can tolerate.

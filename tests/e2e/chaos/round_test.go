@@ -23,9 +23,8 @@ type round struct {
 	journals string // directory of the journals; see writers_test.go
 	workers  []*worker
 
-	lossHost   int  // the host whose workers may currently get errors, or -1
-	isLevelLow bool // workloads that need the newest format level are refused
-	restarts   int  // number of worker restarts
+	lossHost int // the host whose workers may currently get errors, or -1
+	restarts int // number of worker restarts
 
 	reloads, givenUp int
 	longestReload    time.Duration
@@ -75,7 +74,7 @@ func buildPrograms(t *testing.T) (dir string) {
 
 // startRound creates the files of all workloads and starts their workers.
 func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
-	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1, isLevelLow: kind == needsOldLevel}
+	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1}
 	r.journals = r.makeJournals()
 	t.Cleanup(r.checkNoStateDiffered)
 
@@ -84,9 +83,7 @@ func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
 	}
 	script += fmt.Sprintf("; mkdir keys/%s; : <keys/%[1]s@nl,ephemeral=keys", keysDir)
-	if !r.isLevelLow {
-		script += "; setfattr -n user.lockfs.fence -v kill fenced"
-	}
+	script += "; setfattr -n user.lockfs.fence -v kill fenced"
 	c.Hosts[0].MustRunScript(t, script+"; mkdir {,persistent-}slots/pool; setfattr -n user.lockfs.slots -v 2 *slots/pool; touch ready")
 	for _, d := range c.Hosts {
 		d.MustRunScript(t, "until test -e $M/ready -a -e $P/ready; do sleep 0.01; done")
@@ -202,7 +199,7 @@ func (r *round) listLocks() string {
 
 // isSuccess reports whether a worker's output line indicates a successful step.
 func (r *round) isSuccess(line string) bool {
-	return line == doneLine || strings.HasPrefix(line, storedPrefix) || (line == refusedLine && r.isLevelLow)
+	return line == doneLine || strings.HasPrefix(line, storedPrefix)
 }
 
 // finish stops the workers, checks their results, and checks that they left no locks or keys

@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	lockfs "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/support/clientproc"
 )
 
@@ -70,7 +69,6 @@ const (
 	storedPrefix = "stored " // followed by a file name and its new counter value
 	doneLine     = "step"
 	adoptedLine  = "adopted"
-	refusedLine  = "refused at this format level"
 	wrongPrefix  = "wrong: " // marks an error that lock loss cannot explain
 )
 
@@ -118,10 +116,7 @@ func workProgram(args []string) int {
 	return clientproc.Run(func() error {
 		sleepAbout(w.rest)
 		p.steps++
-		switch err := w.step(p); {
-		case errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, lockfs.ErrFormatLevel):
-			clientproc.Print(refusedLine)
-		case err != nil:
+		if err := w.step(p); err != nil {
 			// Flatten the error, so that Run prints its full text instead of only the errno.
 			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 		}

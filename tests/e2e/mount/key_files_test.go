@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -160,16 +159,4 @@ func TestOlderSettingReplacesKeysOnlyIfNoValueIsLost(t *testing.T) {
 			t.Errorf("with %s and ephemeral=%s, the value and the setting are %q", c.use, c.option, got)
 		}
 	}
-}
-
-func TestKeyOptionsFollowTheRulesOfLevel5(t *testing.T) {
-	t.Parallel()
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
-	d.PrepareOldCluster(state.KeyFileLevel - 1)
-	d.Start()
-	s := d.Shell(t)
-	s.MustRun(keyFunctions)
-	s.MustRun("! stat .lock@nl,level=6 2>/dev/null")
-	s.MustRun("set_up web keys; test $(setting web) = 1; echo address >web/one@ex,create,term; test ! -e web/one; flock web/web:1 true")
-	s.MustRun("$BIN upgrade --now --mount $M >/dev/null; stat .lock@nl,level=6 >/dev/null")
 }

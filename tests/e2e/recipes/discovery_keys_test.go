@@ -2,8 +2,6 @@ package recipes
 
 import (
 	"testing"
-
-	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 // This file checks how `lockfs register` and `lockfs watch` treat directories of keys, also during
@@ -40,28 +38,4 @@ func TestWatchTakesAKeyForItsFile(t *testing.T) {
 	term.awaitOutput("watch", "address")
 	term.prints("grep -v ^lockfs: watch.out", "[]\n"+`[{"name":"web:1","value":"address"}]`+"\n")
 	term.run("kill ${pid[watch]} ${pid[member]}")
-}
-
-func TestRegisterAndWatchAtFormatLevel5(t *testing.T) {
-	t.Parallel()
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
-	d.PrepareOldCluster(5)
-	d.Start()
-	term := openTerminal(t, d, newWorkDirectory(t))
-	term.exits(1, "stat /locks/.lock@nl,level=6")
-
-	term.start("watch", "exec lockfs watch --members /locks/web")
-	term.start("first", "exec lockfs register /locks/web/a 1")
-	term.awaitOutput("watch", "a 1")
-	term.prints(printSetting, "1")
-	term.start("second", "exec lockfs register /locks/web/a 2")
-	term.await("grep -q waiters=1 /locks/web/a@nl,status")
-	term.run("kill ${pid[first]}")
-	term.awaitOutput("watch", "a 2")
-	term.run("kill ${pid[second]} ${pid[watch]}")
-	term.awaitExit("second", 0)
-	term.await(`test -z "$(ls /locks/web)"`)
-
-	term.run("mkdir /locks/settings; echo 1 >/locks/settings/a")
-	term.exits(65, "lockfs register /locks/settings/a 2")
 }

@@ -58,10 +58,6 @@ func (d *Daemon) RestoreLog() {
 	d.sendCommand(restoreLog)
 }
 
-// RaiseLevel does nothing, because StartHosts starts a cluster at the newest format level. The last
-// release's tests call it, and are compiled against this package.
-func (d *Daemon) RaiseLevel() {}
-
 // SuspendMounts performs the first step of a reload on a host started by StartHosts: it suspends
 // the mounts. The host keeps applying the log until TakeOver completes the reload.
 func (d *Daemon) SuspendMounts() {
