@@ -43,7 +43,7 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 		return err
 	}
 
-	if err := c.checkDiskSpeed(id, running.Version, view); err != nil {
+	if err := c.checkDiskSpeed(id, view); err != nil {
 		return err
 	}
 
@@ -145,11 +145,10 @@ const (
 	speedAttempts = 5
 )
 
-// CheckReloadSpeed returns an error if the disks are so slow that a reload into the given version
-// could cost locks.
-func (n *Node) CheckReloadSpeed(newVersion string) error {
+// CheckReloadSpeed returns an error if the disks are so slow that a reload could cost locks.
+func (n *Node) CheckReloadSpeed() error {
 	view := n.replica.view()
-	if err := n.config.checkDiskSpeed(n.id(), newVersion, view); err != nil {
+	if err := n.config.checkDiskSpeed(n.id(), view); err != nil {
 		return err
 	}
 
@@ -180,10 +179,11 @@ func (n *Node) timeCommit() (time.Duration, error) {
 }
 
 // checkDiskSpeed returns an error if the disk of this host, which has the given ID, is too slow for
-// a reload. otherVersion is the version of the other daemon in that reload.
-func (c Config) checkDiskSpeed(id, otherVersion string, view *state.View) error {
+// a reload.
+func (c Config) checkDiskSpeed(id string, view *state.View) error {
 	limit, hasSession := findReloadSyncLimit(id, view)
-	if !hasSession || !needsSyncsToReload(id, otherVersion, view) {
+	host, _ := view.Host(id)
+	if !hasSession || !host.Durable { // with its log in memory, a host reloads without a sync
 		return nil
 	}
 	took := measureUntilFast(limit, func() (time.Duration, error) { return storage.TimeSync(c.Dir, c.fault) })
@@ -192,17 +192,6 @@ func (c Config) checkDiskSpeed(id, otherVersion string, view *state.View) error 
 			"and the limit is %v (see lockfs help production slow-disks)", c.Dir, took.Round(time.Millisecond), limit)}
 	}
 	return nil
-}
-
-// needsSyncsToReload reports whether a reload waits for the disk of the host with the given ID. If
-// the host keeps its log in memory, only version 0.12 syncs, as it closes or opens the directory.
-func needsSyncsToReload(id, otherVersion string, view *state.View) bool {
-	for h := range view.Hosts() {
-		if h.ID == id && h.Durable {
-			return true
-		}
-	}
-	return strings.HasPrefix(otherVersion, "0.12.")
 }
 
 // findReloadSyncLimit returns the longest sync with which the host with the given ID may reload.

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -78,7 +77,7 @@ func (d *simDaemon) renewalAge() time.Duration {
 func (r slowRun) startReload(h *simHost) <-chan error {
 	daemon, node, result := h.daemon, h.node(), make(chan error, 1)
 	r.goroutines.Go(func() {
-		err := node.CheckReloadSpeed(node.config.Version)
+		err := node.CheckReloadSpeed()
 		if err == nil {
 			node.PrepareForReload()
 			for daemon.renewalAge() > r.options.ttl/3 && !daemon.isKilled.Load() {
@@ -242,9 +241,6 @@ func TestHostWithItsLogInMemoryReloadsOnSlowDisks(t *testing.T) {
 		leader, followers := s.settle()
 		r, worker := slowRun{s, leader, followers}, hosts[3]
 		worker.disk.setSyncTime(3 * time.Second)
-		if err := worker.node().CheckReloadSpeed("0.12.0"); !errors.Is(err, ErrRefused) {
-			t.Errorf("a reload into 0.12 returned %v, want a refusal", err)
-		}
 		r.checkReload(worker, false)
 
 		// A slow minority of the voters is reported, but delays no commit.

@@ -9,6 +9,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // keyRig has an ephemeral directory that everybody may write, and a feed.
@@ -21,7 +22,7 @@ func newKeyRig(t *testing.T) keyRig {
 	r := newRig(t)
 	var out fuse.EntryOut
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 0), Mode: 0o777}, "keys", &out), fuse.OK)
-	r.release(r.lock, r.openAliasAs(0, "keys@nl,ephemeral=1", 0))
+	r.wantStatus("setxattr", r.lock.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: header(out.NodeId, 0)}, state.XattrEphemeral, []byte("1")), fuse.OK)
 	return keyRig{rig: r, dir: out.NodeId, feed: r.openAliasAs(feedUser, "keys@events,feed=1", 0)}
 }
 

@@ -188,7 +188,7 @@ func (m *memberFile) newRegister(c *lockd.Call, r memberRequest) (*statepb.Regis
 	pid := process.Tgid(c.PID)
 	op := &statepb.Register{
 		Parent: dir.Ino, Name: []byte(m.state.Name), Id: m.state.ID, Health: uint32(r.health), Value: r.value,
-		Holder: &statepb.Holder{Pid: pid, Uid: m.state.UID, Comm: []byte(process.Comm(pid))}, ReplacesValue: mayHaveFormerMembers(dir),
+		Holder: &statepb.Holder{Pid: pid, Uid: m.state.UID, Comm: []byte(process.Comm(pid))}, ReplacesValue: dir.Ephemeral,
 	}
 	if n == nil {
 		if refusal := f.checkCreation(c, dir, m.state.Name); refusal != 0 {
@@ -213,13 +213,6 @@ func (m *memberFile) newRegister(c *lockd.Call, r memberRequest) (*statepb.Regis
 		}
 	})
 	return op, refusal
-}
-
-// mayHaveFormerMembers reports whether a directory was set up below format level 6, where a member's
-// value outlasts its lock.
-func mayHaveFormerMembers(dir *state.Node) bool {
-	_, isMixed := dir.Xattr(mixedKeysXattr)
-	return dir.Ephemeral || isMixed
 }
 
 func (m *memberFile) leave(c *lockd.Call) syscall.Errno {

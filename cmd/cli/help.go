@@ -50,7 +50,7 @@ func runHelp(help *cobra.Command, args []string) error {
 
 	topic, anchor, _ := strings.Cut(args[0], "#")
 	term := strings.Join(args, " ")
-	topic, name := manual.Redirect(topic, strings.TrimSpace(anchor+" "+strings.Join(args[1:], " ")))
+	name := strings.TrimSpace(anchor + " " + strings.Join(args[1:], " "))
 	page, ok := manual.Find(topic)
 	if !ok {
 		matches := manual.Search(term)

@@ -46,37 +46,6 @@ func TestFindByUniqueTitleWord(t *testing.T) {
 	}
 }
 
-func TestFormerPlacesLeadToTheirSuccessors(t *testing.T) {
-	for former, want := range map[string]string{
-		"details":                           "reference",
-		"Packages.md":                       "applications",
-		"faq":                               "troubleshooting",
-		"coordination":                      "leaders",
-		"blocking":                          "notifications",
-		"backup":                            "recovery",
-		"speed":                             "comparison",
-		"contributing":                      "reference source-and-contributing",
-		"backup restore":                    "recovery restore",
-		"details timestamps":                "values timestamps",
-		"cluster use-your-own-certificates": "security use-your-own-certificates",
-		"security limits":                   "settings limits",
-		"cluster three-hosts":               "cluster three-hosts",
-		"cluster nosuch":                    "cluster nosuch",
-		"nosuch three-hosts":                "nosuch three-hosts",
-	} {
-		topic, section, _ := strings.Cut(former, " ")
-		topic, section = Redirect(topic, section)
-		if got := strings.TrimSpace(topic + " " + section); got != want {
-			t.Errorf("%q leads to %q, want %q", former, got, want)
-		}
-	}
-	for former, topics := range movedTo {
-		if len(readPages(topics...)) != len(topics) {
-			t.Errorf("%s has moved to %v, but not all of those exist", former, topics)
-		}
-	}
-}
-
 func TestSectionEndsAtTheNextHeadingOfItsLevel(t *testing.T) {
 	const first = "## First part\n\n```sh\n## comment\n```\n\n### With poll(2)\n\ntext\n"
 	page := newPage("a", "# Title\n\n"+first+"\n## Last\n\nSee [above](#first-part).\n")

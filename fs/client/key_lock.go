@@ -25,8 +25,7 @@ func newKeyLock(locks *Locks, name string, o LockOptions, held heldKey) *KeyLock
 	return l
 }
 
-// heldKey is the implementation behind a KeyLock: a *channelLock, a descriptorLeader, or a *fakeLock
-// in tests.
+// heldKey is the implementation behind a KeyLock: a *channelLock, or a *fakeLock in tests.
 type heldKey interface {
 	Mode() Mode
 	Slot() int

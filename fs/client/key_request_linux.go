@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/fs/probe"
 )
 
 // maxAttempts limits how often a request starts over because its directory has changed, and a
@@ -26,10 +25,6 @@ func (d *keyDirectory) lock(ctx context.Context, name string, r keyRequest) (hel
 	r.TTL = min(r.TTL, ioc.MaxTime)
 	file := d.pathOf(name)
 	member := tasks.joinForKey(ctx, file, r)
-	if r.isLeader && probe.Required() != probe.KeyFiles {
-		return d.leadByDescriptor(ctx, member, r)
-	}
-
 	l, err := lockOnChannel(ctx, member, r.LockOptions, func(ctx context.Context) (*channelLock, error) {
 		if err := tasks.checkNesting(ctx, member, r.LockOptions); err != nil {
 			return nil, err

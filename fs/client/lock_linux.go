@@ -29,7 +29,6 @@ type HeldLock struct {
 
 	isPersistent atomic.Bool // this process made it persistent, and Unlock must undo that
 	isShared     atomic.Bool // fd may have been passed to other processes deliberately
-	isUnfinished atomic.Bool // Unlock must mark the value invalid
 
 	unlockedCtx context.Context // canceled by Unlock
 	unlock      context.CancelFunc
@@ -226,13 +225,10 @@ func (l *HeldLock) close() {
 	}
 	l.watchMu.Unlock()
 
-	// If this fails, we leave the release to close(2), which marks the value because of ioc.IvClose.
-	isMarkPending := l.isUnfinished.Load() && l.invalidate() != nil
-
 	// If other processes share the descriptor, only drop our copy, so that they keep the lock. A
 	// successful release proves that the lock was held until now. Otherwise, check for a loss while
 	// the descriptor is still open, so that Err can report it later.
-	if l.isShared.Load() || isMarkPending || releaseLock(l.fd) != nil {
+	if l.isShared.Load() || releaseLock(l.fd) != nil {
 		l.checkLoss()
 	}
 	unix.Close(l.fd)

@@ -13,15 +13,11 @@ const drainPollInterval = 250 * time.Millisecond
 
 var errDraining = fmt.Errorf("%w: the daemon is shutting down", ErrLost)
 
-// startTerm makes a new lock a leader's, for Campaign and a descriptorLeader. After a revocation or
-// a shutdown, the next holder then waits for Unlock. The start of a shutdown is reported as a loss,
-// although the lock is still held. If the lock is already lost, startTerm unlocks it and fails.
-func (l *HeldLock) startTerm(ttl time.Duration) error {
-	grace := l.lease.DefaultGrace()
-	if ttl > 0 {
-		grace = ioc.LeaderGrace // nobody waits after the TTL has expired
-	}
-	reading, err := lease.Read(l.fd, grace)
+// startTerm makes a new lock a leader's, for Campaign. After a revocation or a shutdown, the next
+// holder then waits for Unlock. The start of a shutdown is reported as a loss, although the lock is
+// still held. If the lock is already lost, startTerm unlocks it and fails.
+func (l *HeldLock) startTerm() error {
+	reading, err := lease.Read(l.fd, l.lease.DefaultGrace())
 	if err != nil || reading.State != ioc.Held {
 		l.Unlock()
 		return ErrLost

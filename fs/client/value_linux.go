@@ -38,12 +38,3 @@ func (l *HeldLock) SetValue(value []byte) error {
 // was killed or its host failed, and no value has been set since. The file then still has the last
 // committed value, but that holder may have left its work half done.
 func (l *HeldLock) Valid() bool { return l.lastGrant().valid }
-
-// invalidate marks the value invalid, if the lock's mode allows writing it.
-func (l *HeldLock) invalidate() error {
-	if !l.Mode().writes() {
-		return nil
-	}
-	_, err := retryInterrupted(func() (any, error) { return nil, ioc.Invalidate(l.fd) })
-	return err
-}

@@ -12,19 +12,13 @@ import (
 const (
 	ephemeralXattr = "user.lockfs.ephemeral"
 	keyNamesXattr  = "user.lockfs.keynames"
-	mixedKeysXattr = "user.lockfs-mixed-keys"
 )
 
-// IsKeyDirectory reports whether a directory is set up as the packages for applications do it. They
-// set its ephemeral attribute to keys. Those of 0.12 set it to 0 or 1, or mark the directory as mixed
-// with other files.
+// IsKeyDirectory reports whether a directory is set up for keys. The packages set its ephemeral
+// attribute to keys, unless it is already 0 or 1.
 func IsKeyDirectory(dir string) bool {
-	for _, name := range []string{ephemeralXattr, mixedKeysXattr} {
-		if _, err := unix.Getxattr(dir, name, nil); err == nil {
-			return true
-		}
-	}
-	return false
+	_, err := unix.Getxattr(dir, ephemeralXattr, nil)
+	return err == nil
 }
 
 // ChecksKeyNames reports whether the daemon refuses to create or lock a file in dir unless a key

@@ -129,8 +129,7 @@ func (d *daemon) noDaemonError(err error) error {
 // requestHandover sends the handover request, loads the state and checks the new settings. The old
 // daemon keeps serving in the meantime.
 func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeover.Response, s *state.State, err error) {
-	r := takeover.Request{Version: Version, Format: takeover.Format, Level: state.NewestLevel, Mounts: takeover.MountNames(d.o), Instance: d.o.Instance,
-		FeedsWatchdog: true}
+	r := takeover.Request{Version: Version, Format: takeover.Format, Level: state.NewestLevel, Mounts: takeover.MountNames(d.o), Instance: d.o.Instance}
 	if err := c.Send(request{TakeOver: &r}); err != nil {
 		return a, nil, reloadFailedError(err.Error(), "")
 	}

@@ -18,8 +18,8 @@
 //
 //   - register: the command line in register_command.go, the main loop in register.go, and --check
 //     in register_check.go
-//   - the holder: its process in holder.go, its member in holder_member.go and, below format level 6,
-//     holder_lock.go, and register's end of the pipes in holder_link.go
+//   - the holder: its process in holder.go, its member in holder_member.go, and register's end of
+//     the pipes in holder_link.go
 //   - watch: the command line in watch_command.go, reading in watch_source.go, the output formats in
 //     watch_format.go, printing and running the command in watch_delivery.go, and the main loop in
 //     watch.go

@@ -10,7 +10,6 @@ import (
 	"syscall"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/fs/probe"
 )
 
 // holderName is the holder's argv[0], and its name in listings of processes and locks.
@@ -23,7 +22,6 @@ func IsHolder() bool { return os.Args[0] == holderName }
 // RunHolder obeys the orders on standard input until it ends.
 func RunHolder() error {
 	nameThreads()
-	probe.Require(probe.KeyOptions)
 
 	reporter := &reporter{encoder: json.NewEncoder(os.Stdout)}
 	go reporter.reportSignals(catchHolderSignals())

@@ -23,17 +23,13 @@ type member struct {
 	ttl   time.Duration // 0 without a check
 	send  func(report)
 
-	isHealthy atomic.Bool
-	isTooOld  chan struct{} // has a value after the cluster has turned out to have no members
-
-	// At most one of these is set.
-	registration *client.Registration
-	lock         *memberLock
+	isHealthy    atomic.Bool
+	registration *client.Registration // nil before the first order
 }
 
 func newMember(r registration, send func(report)) *member {
 	dir, name := filepath.Split(string(r.Path))
-	return &member{dir: dir + ".", key: keyOf(name), value: r.Value, ttl: r.TTL, send: send, isTooOld: make(chan struct{}, 1)}
+	return &member{dir: dir + ".", key: keyOf(name), value: r.Value, ttl: r.TTL, send: send}
 }
 
 // keyOf accepts both a key and the name of its file, as the other commands do.
@@ -49,19 +45,9 @@ func (m *member) obey(orders <-chan order) {
 	// The member's TTL is not enough if register is stopped, because we would keep renewing it.
 	var expired <-chan time.Time
 	for {
-		var termEnded <-chan struct{}
-		if m.lock != nil {
-			termEnded = m.lock.termEnded
-		}
-
 		select {
 		case <-expired:
 			m.isHealthy.Store(false)
-		case <-m.isTooOld:
-			m.leave()
-			m.lock = newMemberLock(m)
-		case <-termEnded: // the format level may have been raised meanwhile
-			m.leave()
 		case o, isOpen := <-orders:
 			if !isOpen {
 				return
@@ -83,16 +69,11 @@ func (m *member) obey(orders <-chan order) {
 }
 
 func (m *member) applyHealth() {
-	switch {
-	case m.lock != nil && m.isHealthy.Load():
-		m.lock.list()
-	case m.lock != nil:
-		m.lock.unlist()
-	case m.registration != nil:
-		m.registration.Recheck()
-	default:
+	if m.registration == nil {
 		m.register()
+		return
 	}
+	m.registration.Recheck()
 }
 
 func (m *member) register() {
@@ -121,8 +102,6 @@ func (m *member) noteResult(locks *client.Locks, err error) {
 	case err == nil:
 		m.send(report{Kind: reportListed})
 	case errors.Is(err, client.ErrUnhealthy): // register has said why
-	case errors.Is(err, client.ErrOldDaemon):
-		notify(m.isTooOld)
 	case errors.Is(err, client.ErrBusy):
 		m.send(m.describe(m.findObstacle(context.Background(), locks)))
 	case errors.Is(err, client.ErrNotMounted) && errors.Is(checkMount(m.dir), errOtherView):
@@ -149,13 +128,7 @@ func (m *member) leave() {
 		m.registration.Close()
 		m.registration = nil
 	}
-	if m.lock != nil {
-		m.lock.unlist()
-		m.lock = nil
-	}
 }
-
-var errStoredValue = errors.New("the name has a stored value, which registering would erase; give the members a directory of their own")
 
 // describe returns the report for an error.
 func (m *member) describe(err error) report {
@@ -170,17 +143,13 @@ func (m *member) describe(err error) report {
 	case errors.Is(err, errOtherView):
 		return problem(otherViewError("", "").Error(), exit.Unavailable)
 	case errors.Is(err, client.ErrOldDaemon):
-		return problem("the daemon is older than this program; reload it", 0)
-	case isAny(err, errStoredValue, fs.ErrExist) && !errors.Is(err, syscall.ENOTEMPTY):
-		return problem(errStoredValue.Error(), exit.Refused)
+		return problem("the daemon or its format level is older than this program; see lockfs help upgrading", 0)
+	case errors.Is(err, fs.ErrExist):
+		return problem("the name has a stored value, which registering would erase; give the members a directory of their own", exit.Refused)
 	case errors.Is(err, syscall.EISDIR):
 		return problem("it is a directory; add the member's NAME to the path", exit.NoInput)
 	case errors.Is(err, fs.ErrInvalid):
 		return problem(causeOf(err).Error(), exit.Refused)
-	case errors.Is(err, syscall.EPERM): // below format level 6, as is the next
-		return problem("only the directory's owner can make it ephemeral; chown it", exit.Refused)
-	case errors.Is(err, syscall.ENOTEMPTY):
-		return problem("the directory is meant for other files, so it cannot be made ephemeral; give the members a directory of their own", exit.Refused)
 	case errors.Is(err, fs.ErrPermission):
 		return problem(causeOf(err).Error(), exit.Refused)
 	case isAny(err, syscall.EFBIG, syscall.ENOTDIR, syscall.ENAMETOOLONG, syscall.ELOOP, syscall.EROFS):

@@ -11,7 +11,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/lockfile"
-	"github.com/lockfs/lockfs/fs/probe"
 )
 
 // errOtherView means that a path is in a mount with another view. Unlike a missing mount, which
@@ -34,8 +33,8 @@ func checkMount(path string) error {
 		return err
 	}
 
-	// The second check rules out that the daemon has just unmounted.
-	_, err := os.Stat(filepath.Join(dir, ".lock"+string(probe.KeyOptions)))
+	// Only the lock view has this alias. The second check rules out that the daemon has just unmounted.
+	_, err := os.Stat(filepath.Join(dir, ".lock@nl,level=1"))
 	if errors.Is(err, fs.ErrNotExist) && lockfile.CheckMounted(dir) == nil {
 		return errOtherView
 	}

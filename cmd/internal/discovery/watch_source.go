@@ -17,7 +17,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/keyname"
-	"github.com/lockfs/lockfs/fs/probe"
 )
 
 // An update is a state, unless one of its errors is set.
@@ -26,6 +25,9 @@ type update struct {
 	outage  error // the state is unknown for now
 	failure error // the watch is over
 }
+
+// retryPause is the time between a failure and the next attempt to follow.
+const retryPause = 200 * time.Millisecond
 
 // A source reads the states of a path. It keeps doing so while a command runs, so that the next
 // command gets the latest one.
@@ -38,7 +40,6 @@ type source struct {
 
 // start returns a channel that has the latest update, unless that has been taken.
 func (s source) start(ctx context.Context) <-chan update {
-	probe.Require(probe.Listings)
 	updates := make(chan update, 1)
 	go s.follow(ctx, func(u update) { replace(updates, u) })
 	return updates

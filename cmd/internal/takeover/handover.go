@@ -64,7 +64,7 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 		_ = c.Send(Handover{Failed: reason}) // err is returned either way
 		return err
 	}
-	if err := a.Node.CheckReloadSpeed(r.Version); err != nil {
+	if err := a.Node.CheckReloadSpeed(); err != nil {
 		_ = c.Send(Handover{Failed: err.Error()}) // err is returned either way
 		return err
 	}

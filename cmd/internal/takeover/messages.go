@@ -31,8 +31,7 @@ type Request struct {
 	Level   uint32 // the highest log format level that it supports
 	Mounts  []MountName
 
-	Instance      string // see settings.Options
-	FeedsWatchdog bool   // always set; without it, version 0.12 turns systemd's watchdog off
+	Instance string // see settings.Options
 }
 
 // MountName identifies a mount by its mount view and mount point.

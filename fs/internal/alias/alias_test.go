@@ -40,9 +40,8 @@ func TestParseAlias(t *testing.T) {
 		{"a@pw,wait=0s", "a", Alias{Kind: Lock, Mode: queue.PW, Wait: -1}, 0},
 		{"a@ex,create,ttl=30.000000,nodlckwt", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, TTL: 30 * time.Second, Flags: ioc.NoDlckWt}, 0},
 		{"a@ex,persistent,create", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Flags: ioc.Persistent}, 0},
-		{".lock@nl,ephemeral=1", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: On}, 0},
-		{".lock@nl,ephemeral=0", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: Off}, 0},
-		{".lock@nl,ephemeral=keys", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: Keys}, 0},
+		{".lock@nl,ephemeral=1", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,ephemeral=keys", ".lock", Alias{Kind: Lock, Mode: queue.NL, IsForKeys: true}, 0},
 		{".lock@nl,level=6", ".lock", Alias{Kind: Lock, Mode: queue.NL, Level: 6}, 0},
 		{"a@ex,create,key", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Key: Key}, 0},
 		{"a@ex,create,keep", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Key: KeptKey}, 0},
@@ -51,8 +50,8 @@ func TestParseAlias(t *testing.T) {
 		{"a@ex,create,key,term", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,create,term,persistent", "a", Alias{}, syscall.EINVAL},
 		{"a@nl,ephemeral", "a", Alias{}, syscall.EINVAL},
-		{"a@nl,ephemeral=0,ephemeral=1", "a", Alias{}, syscall.EINVAL},
-		{"a@nl,ephemeral=1,create", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,ephemeral=keys,ephemeral=keys", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,ephemeral=keys,create", "a", Alias{}, syscall.EINVAL},
 		{"a@pw,held", "a", Alias{Kind: Lock, Mode: queue.PW, Held: true}, 0},
 		{"a@ex,held", "a", Alias{}, syscall.EINVAL},
 		{"a@pw,held,wait=1", "a", Alias{}, syscall.EINVAL},
@@ -111,7 +110,7 @@ func TestParseAlias(t *testing.T) {
 		{".lock@nl,values", ".lock", Alias{Kind: Values}, 0},
 		{".lock@pr,values", ".lock", Alias{}, syscall.EINVAL},
 		{".lock@nl,values,status", ".lock", Alias{}, syscall.EINVAL},
-		{".lock@nl,values,ephemeral=1", ".lock", Alias{}, syscall.EINVAL},
+		{".lock@nl,values,ephemeral=keys", ".lock", Alias{}, syscall.EINVAL},
 		{".lock@nl,create,values", ".lock", Alias{}, syscall.EINVAL},
 		{".lock@nl,member=7", ".lock", Alias{Kind: MemberDir, MemberID: 7}, 0},
 		{".lock@nl,member=0", ".lock", Alias{}, syscall.EINVAL},
@@ -189,7 +188,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 			got = append(got, m[1])
 		}
 	}
-	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
+	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral=keys"}, maps.Keys(suffixes))
 	want = append(want, "notice", "leader", "background", "checkclose", "blocking", "slots=", "convert=", "level=")
 	want = slices.AppendSeq(want, maps.Keys(keyOptions))
 	want = slices.AppendSeq(want, maps.Keys(kindOptions))

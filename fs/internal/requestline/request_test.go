@@ -38,7 +38,7 @@ var malformed = []string{
 	"lock tag=1 dir=1 name=a", "lock tag=1 dir=1 name= ex", "lock tag=1 dir=1 name=.. ex", `lock tag=1 dir=1 name=a\057b ex`,
 	`lock tag=1 dir=1 name=a\000 ex`, "lock tag=1 dir=1 name=a events", "lock tag=1 dir=1 name=a nl,status",
 	"lock tag=1 dir=1 name=a ex,persistent", "lock tag=1 dir=1 name=a ex,adopt", "lock tag=1 dir=1 name=a pw,held",
-	"lock tag=1 dir=1 name=a ex,feed=2", "lock tag=1 dir=1 name=a nl,ephemeral=1", "lock tag=1 dir=1 name=a nl,slots=2",
+	"lock tag=1 dir=1 name=a ex,feed=2", "lock tag=1 dir=1 name=a nl,ephemeral=keys", "lock tag=1 dir=1 name=a nl,slots=2",
 	"lock tag=1 dir=1 name=a nl,dir=2", "lock tag=1 dir=1 name=a ex,convert=1", "lock tag=1 dir=1 name=a ex,key",
 	"convert tag=1 id=1 nl,cancel", "convert tag=1 id=1 ex,create", "convert tag=1 id=1 ex,convert=2",
 }

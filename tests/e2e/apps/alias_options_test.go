@@ -40,7 +40,7 @@ for n in itertools.count():
         select.select([fd], [], [])
         assert os.read(fd, 1) == b""
         os.close(fd)`
-	shell.MustRun("mkdir $M/keys; : <$M/keys@nl,ephemeral=1")
+	shell.MustRun("mkdir $M/keys; setfattr -n user.lockfs.ephemeral -v 1 $M/keys")
 	shell.MustRun("{ python3 -c '" + program + "' $M/keys $T; echo exit=$?; } >$T/log 2>&1 & disown")
 	shell.WaitUntil("test -e $T/started")
 	for range 4 {
@@ -138,20 +138,18 @@ func TestDeadlockAmongTasksRefusesItsYoungestRequest(t *testing.T) {
 func TestRefusedOptionLeavesADirectoryUnchanged(t *testing.T) {
 	t.Parallel()
 	sh := harness.StartHosts(t, 1, harness.LongTTL, "lock")[0].Shell(t)
-	sh.MustRun("cd $M; mkdir empty semaphore values; echo v >values/a; true <semaphore@nl,slots=2")
-	const show = "stat -c '%n %z' empty semaphore values"
+	sh.MustRun("cd $M; mkdir empty semaphore; true <semaphore@nl,slots=2")
+	const show = "stat -c '%n %z' empty semaphore"
 	before := sh.MustRun(show)
 	for _, alias := range []string{
-		"empty@nl,ephemeral=1,slots=9999999",
-		"empty@nl,ephemeral=0,slots=9999999",
-		"empty@nl,async,ephemeral=1,slots=2,feed=1,tag=1",
-		"semaphore@nl,ephemeral=1,slots=3",
-		"values@nl,ephemeral=1,slots=2",
+		"empty@nl,ephemeral=keys,slots=9999999",
+		"empty@nl,async,ephemeral=keys,slots=2,feed=1,tag=1",
+		"semaphore@nl,ephemeral=keys,slots=3",
 	} {
 		sh.MustRun("! true <" + alias)
 		if after := sh.MustRun(show); after != before {
 			t.Fatalf("change times after the refusal of %s = %q, want %q", alias, after, before)
 		}
 	}
-	sh.MustRun("true <empty@nl,ephemeral=1,slots=2 && grep slots=2 empty@nl,status && ! true <empty@nl,ephemeral=0")
+	sh.MustRun("true <empty@nl,ephemeral=keys,slots=2 && grep slots=2 empty@nl,status")
 }

@@ -3,7 +3,6 @@ package apps
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
@@ -64,22 +63,6 @@ func TestLockFileStaysPrivateOutsideADirectoryOfKeys(t *testing.T) {
 	shell.MustRun("test $(stat -c %u:%a $M/user/a) = 0:644")
 }
 
-func TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral(t *testing.T) {
-	t.Parallel()
-	shell := harness.Start(t, "lock").Shell(t)
-	const prepare = "head -c0 .lock@nl,async,ephemeral=1 2>&1"
-	for _, fill := range []string{"echo 5 >b", "mkdir b"} {
-		shell.MustRun("cd $(mktemp -d -p $M); $BIN hold -q a; " + fill)
-		mustFailWith(t, shell, prepare, "not empty")
-	}
-	for _, fill := range []string{"setfattr -n user.note -v x a", "exec 9>b", "touch b", "flock b true", "exec 9<a"} {
-		shell.MustRun("cd $(mktemp -d -p $M); $BIN hold -q a; " + fill)
-		shell.MustRun(prepare)
-		mustFailWith(t, shell, "getfattr -n user.lockfs.ephemeral .", "No such attribute")
-	}
-	shell.MustRun("exec 9>&-; cd /")
-}
-
 func TestKeysLeaveOtherFilesInTheirDirectoryAlone(t *testing.T) {
 	t.Parallel()
 	shell := startSharedMachine(t)
@@ -100,35 +83,22 @@ func TestKeysLeaveOtherFilesInTheirDirectoryAlone(t *testing.T) {
 func TestWhoeverMayDeleteFilesCanSetADirectoryUpForKeys(t *testing.T) {
 	t.Parallel()
 	shell := startSharedMachine(t)
-	setUp := func(dir, setting string) {
-		shell.MustRun(asMember(1000) + "head -c0 $M/" + dir + "/.lock@nl,async,ephemeral=" + setting)
+	setUp := func(dir string) {
+		shell.MustRun(asMember(1000) + "head -c0 $M/" + dir + "/.lock@nl,async,ephemeral=keys")
 	}
 	shell.MustRun("install -d -m 770 -g 50 $M/group; install -d -m 1777 $M/sticky; mkdir $M/roots")
 
-	setUp("group", "keys")
+	setUp("group")
 	shell.MustRun("exec 9<>$M/group/order%3A7@ex,create,key")
 	shell.MustExit(75, "$BIN run -n -E 75 $M/group/order:7 true 9>&-")
 	shell.MustRun("exec 9>&-")
 
-	setUp("group", "1") // as a package of 0.12 does, which may not replace the setting
 	shell.MustRun("test $(getfattr --only-values -n user.lockfs.ephemeral $M/group 2>/dev/null) = keys")
 
 	shell.MustRun("setfattr -x user.lockfs.readerlocks $M")
 	for _, dir := range []string{"sticky", "roots"} {
-		setUp(dir, "keys")
+		setUp(dir)
 		mustFailWith(t, shell, "getfattr -n user.lockfs.ephemeral $M/"+dir, "No such attribute")
-	}
-}
-
-func TestDaemonWarnsOnceOfADirectoryWithEmptyFiles(t *testing.T) {
-	t.Parallel()
-	d := harness.Start(t, "lock")
-	d.MustRunScript(t, "mkdir $M/used $M/last; touch $M/used/a $M/last/a; for dir in used used last; do : <$M/$dir/.lock@nl,ephemeral=1; done")
-	harness.WaitUntil(t, time.Minute, "the daemon warns of /last", func() (string, bool) {
-		return d.Log(), strings.Contains(d.Log(), "/last")
-	})
-	if count := strings.Count(d.Log(), "key files will pile up"); count != 2 {
-		t.Errorf("the daemon warned %d times of two directories:\n%s", count, d.Log())
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 // makeKeys is a script that creates the ephemeral directory "e". The tests use it for short-lived
 // lock files, which they call keys.
-const makeKeys = "mkdir $M/e; : <$M/e/.lock@nl,ephemeral=1"
+const makeKeys = "mkdir $M/e; setfattr -n user.lockfs.ephemeral -v 1 $M/e"
 
 func init() {
 	takeOverScenes["keys"] = func(t *testing.T, d *harness.Daemon) func() {
@@ -172,20 +172,6 @@ func TestNamesThatCannotBeKeys(t *testing.T) {
 	}
 	s.MustRun("cat $M/$(printf %0255d 1)@ex,create,wait=1m")
 	s.MustRun(`mkdir $D/domain && : <$D/domain/k@ex,create && test "$(ls $D/domain)" = k && rm $D/domain/k && rmdir $D/domain`)
-}
-
-func TestAliasMakesOnlyAnEmptyDirectoryEphemeral(t *testing.T) {
-	t.Parallel()
-	_, s, _ := startKeyHosts(t)
-	s.MustRun("mkdir $M/values; echo v >$M/values/a; exec 9<$M/e/k@ex,create; : <$M/e@nl,ephemeral=1 <$M/values@nl,ephemeral=0")
-	s.MustRun("mkdir $M/unused; : <$M/unused@nl,ephemeral=0")
-	for alias, want := range map[string]string{
-		"unused@nl,ephemeral=1": "not empty",
-		"values@nl,ephemeral=1": "not empty", "e@nl,ephemeral=0": "exists", "values/a@nl,ephemeral=1": "Not a directory",
-	} {
-		s.MustRun(fmt.Sprintf("cat $M/%s 2>&1 | grep '%s'", alias, want))
-	}
-	s.MustRun("cat $M/values/a@pr $M/values/a")
 }
 
 func TestWatchersHearOfKeys(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 // keyFunctions defines shell functions for the tests of key files.
 const keyFunctions = `cd $M
-set_up() { mkdir -p $1 && true <$1/.lock@nl,ephemeral=$2; }
+set_up() { mkdir -p $1 && { [ $2 = keys ] || setfattr -n user.lockfs.ephemeral -v $2 $1; } && true <$1/.lock@nl,ephemeral=keys; }
 setting() { getfattr --only-values -n user.lockfs.ephemeral $1; }
 valid() { getfattr --only-values -n user.lockfs.valid $1; }`
 
@@ -141,22 +141,5 @@ func TestClosedLockIsNotReportedWhileItsMarkIsCommitted(t *testing.T) {
 		s.MustRun(fmt.Sprintf(`for i in {1..%d}; do
 			echo $i >k && exec 9<k@ex,ivclose && %s | grep -q EX && exec 9<&- && ! %[2]s | grep EX || { echo round $i; exit 1; }
 		done`, harness.Rounds(20), check))
-	}
-}
-
-// The packages of 0.12 pass ephemeral=0 or ephemeral=1, and rely on the directory's setting.
-func TestOlderSettingReplacesKeysOnlyIfNoValueIsLost(t *testing.T) {
-	t.Parallel()
-	s := startKeyShell(t)
-	for dir, c := range map[string]struct{ use, option, want string }{
-		"a": {"key", "1", "1"},
-		"b": {"key", "0", "0"},
-		"c": {"keep", "0", "0"},
-		"d": {"keep", "1", "keys"},
-	} {
-		s.MustRun(fmt.Sprintf("set_up %s keys; echo 5 >%[1]s/k@ex,create,%s; set_up %[1]s %[3]s; set_up %[1]s keys", dir, c.use, c.option))
-		if got := s.MustRun(fmt.Sprintf("flock %s/k true; cat %[1]s/k; setting %[1]s", dir)); got != "5\n"+c.want {
-			t.Errorf("with %s and ephemeral=%s, the value and the setting are %q", c.use, c.option, got)
-		}
 	}
 }

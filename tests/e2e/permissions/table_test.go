@@ -82,7 +82,6 @@ var operations = []operation{
 	{"get an attribute by an alias with create", readers, aliasViews, keeps, nil, getXattr("job@pr,create")},
 	{"touch by an alias with create", writers, aliasViews, changes, nil, touch("job@pr,create")},
 	{"make a file named as an alias with create", dirWriters, "posix", changes, nil, makeFile("new@ex,create")},
-	{"make a directory ephemeral by an alias", owner, "lock", changes, removeJob, open(".lock@nl,ephemeral=1", read)},
 
 	// Locks of a directory.
 	{"directory's alias for CR", lockers, aliasViews, keeps, nil, open("/DIR@cr", read)},

@@ -75,7 +75,7 @@ func TestMountPointWithDataIsRefusedUnchanged(t *testing.T) {
 	sh.MustRun(`[ "$(ls -A $M | xargs)" = "dir job" ]; grep precious $M/dir/data; touch $M/new`)
 }
 
-// The earlier daemon leaves the directory unprotected, as 0.12 does. The last one is killed, so
+// The earlier daemon leaves the directory unprotected. The last one is killed, so
 // that it cannot make up for anything when it stops.
 func TestMountPointIsProtectedUnderAnEarlierDaemonsMount(t *testing.T) {
 	for name, replace := range map[string]func(*testing.T, *harness.Daemon){

@@ -20,7 +20,7 @@ func TestTimeoutCoversTheDeletionOfTheLastKey(t *testing.T) {
 	t.Parallel()
 	voter, other := startPatientHosts(t)
 	sh := other.Shell(t)
-	sh.MustRun("mkdir $M/e; : <$M/e/.lock@nl,ephemeral=1; exec 9<>$M/e/k@ex,create; echo paid >&9")
+	sh.MustRun("mkdir $M/e; setfattr -n user.lockfs.ephemeral -v 1 $M/e; exec 9<>$M/e/k@ex,create; echo paid >&9")
 	voter.Pause(t)
 	defer voter.Continue()
 	sh.MustRun("exec 9<&-")
