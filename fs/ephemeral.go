@@ -1,12 +1,15 @@
 package fs
 
 import (
+	"syscall"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -133,4 +136,36 @@ func (f *FS) findEphemeral(dir uint64, name string) uint64 {
 		return n.Ino
 	}
 	return 0
+}
+
+// checkEphemeralOutput refuses a write whose value nobody could ever read. A redirection publishes
+// its value at the close that also releases its lock. In a directory with ephemeral=1, that deletes
+// the file, unless another lock keeps it.
+func (h *handle) checkEphemeralOutput() syscall.Errno {
+	v := h.fs.host.View()
+	n := v.Node(h.ino)
+	if n == nil || n.Dir || n.Member != nil || n.IsInMaintenance() {
+		return 0
+	}
+	if dir := v.Node(n.Parent); dir == nil || !dir.Ephemeral {
+		return 0
+	}
+
+	h.mu.Lock()
+	releasesAtCommit := h.isRedirection() && !h.isBorrower()
+	h.mu.Unlock()
+	if !releasesAtCommit {
+		return 0
+	}
+
+	heldLocks := 0
+	h.fs.host.EachLockMode(h.ino, func(mode, _ queue.Mode, _ uint64) {
+		if mode != queue.None {
+			heldLocks++
+		}
+	})
+	if heldLocks > 1 {
+		return 0
+	}
+	return syscall.EMEDIUMTYPE
 }

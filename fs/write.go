@@ -43,6 +43,9 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	if errno := h.checkRingWrite(in, len(data)); errno != 0 {
 		return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
 	}
+	if errno := h.checkEphemeralOutput(); errno != 0 {
+		return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
+	}
 	if in.Uid != 0 {
 		if errno := f.dropSetIDBits(f.call(&in.InHeader, nil), h.ino); errno != 0 {
 			return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)

@@ -2,6 +2,7 @@ package mount
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
@@ -33,4 +34,34 @@ func TestEphemeralFileGoesWithItsLastLock(t *testing.T) {
 	}
 	other.MustRun("exec 9>&- && test ! -e $M/e/held && exec 7<>$M/e/new && exec 7>&-")
 	s.WaitUntil("rmdir $M/e 2>/dev/null") // the other host's file disappears once this host applies the release
+}
+
+func TestOutputThatItsOwnCloseWouldDeleteFails(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t, "lock").Shell(t)
+	s.MustRun("mkdir $M/e; cd $M/e; setfattr -n user.lockfs.ephemeral -v 1 .; echo new >$T/source; echo paid >key@ex,create,key")
+
+	for _, write := range []string{"echo new >f", "cat $T/source >f", "cp $T/source f", "echo new | tee f", "echo new >key"} {
+		if out := s.MustExit(1, write); !strings.Contains(out, "Wrong medium type") {
+			t.Errorf("%s printed %q, want EMEDIUMTYPE", write, out)
+		}
+		if left := s.MustRun("flock -n key true; ls; cat key"); left != "key\npaid\n" {
+			t.Errorf("after %s, the files and the key's value are %q", write, left)
+		}
+	}
+
+	// Each of these values lasts as long as the lock on descriptor 9.
+	for _, write := range []string{
+		"exec 9<>f; echo up >&9",
+		"exec 9>>f; echo up >&9",
+		"exec 9>f; flock 9; echo up >&9",
+		"exec 9>f@pw,create; echo up >&9",
+		"exec 9<f@ex,create; echo up >f@pw,held",
+		"exec 9<f@nl,create; echo up >f",
+	} {
+		if value := s.MustRun(write + "; cat f; exec 9>&-; test ! -e f"); value != "up\n" {
+			t.Errorf("after %s, the value is %q", write, value)
+		}
+	}
+	s.MustRun("cd /")
 }
