@@ -100,15 +100,25 @@ func (f *FS) getAttrOfUnreadFile(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Sta
 		return st
 	}
 	out.SetTimeout(0)
-	if n != nil && out.Size == uint64(len(n.Value)) { // a writer gets the size of its buffer instead
-		f.unreadFiles.noteDescribed(n.Ino, readcursor.FingerprintOf(n.Value))
+	f.noteRepliedSize(n, out.Size)
+	if n != nil && out.Size == uint64(len(n.Value)) {
 		for _, h := range readers {
 			h.stayOnSizedVersion(n.Value, in.Pid)
 		}
-	} else if n != nil { // so does everyone while that buffer is being committed
-		f.unreadFiles.noteDescribed(n.Ino, readcursor.FingerprintOfLength(out.Size))
 	}
 	return fuse.OK
+}
+
+// noteRepliedSize records a size that the kernel may keep, and use for a reader's lseek(2). That
+// includes the replies to the daemon's own calls. n is the node that the reply describes, or nil.
+func (f *FS) noteRepliedSize(n *state.Node, size uint64) {
+	switch {
+	case n == nil:
+	case size == uint64(len(n.Value)):
+		f.unreadFiles.noteDescribed(n.Ino, readcursor.FingerprintOf(n.Value))
+	default: // a writer gets the size of its buffer, and so does everyone while that is being committed
+		f.unreadFiles.noteDescribed(n.Ino, readcursor.FingerprintOfLength(size))
+	}
 }
 
 // readersOfGetAttr returns the unread descriptors that a GETATTR may be for, and whether the host

@@ -130,6 +130,20 @@ func TestReaderGetsTheValueWhoseSizeItKnows(t *testing.T) {
 	reader.MustReturn(`""`, "open w wronly,trunc f", "close w", "read f 99")
 }
 
+// tail(1) seeks to the end, by the size that the kernel has. It may fail, but must not cut a value.
+func TestSeekToTheEndNextToAWriterOnAnotherHost(t *testing.T) {
+	t.Parallel()
+	hosts := harness.StartHosts(t, 2, harness.LongTTL, "lock")
+	sh := hosts[1].Shell(t)
+	sh.MustRun("cd $M; echo DAYS=1 >f")
+	writer := hosts[0].Shell(t).Start("until [ -e $T/stop ]; do echo DAYS=3650 >$M/f; echo DAYS=1 >$M/f; done")
+	out := sh.MustRun(fmt.Sprintf("for i in {1..%d}; do tail -n 5 f || true; done 2>/dev/null | sort -u; touch $T/stop", harness.Rounds(4000)))
+	writer.Wait()
+	if out != "DAYS=1\nDAYS=3650\n" {
+		t.Errorf("tail printed the lines %q, want exactly the two that were written", out)
+	}
+}
+
 func TestToolsNextToAWriter(t *testing.T) {
 	t.Parallel()
 	fixture.NeedPrograms(t, "node")
