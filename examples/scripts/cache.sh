@@ -15,7 +15,8 @@ trap 'rm -rf "$work"' EXIT
 cache() { # MOUNT NAME: keeps the copy work/NAME consistent
 	have=
 	while :; do
-		exec 8<"$1/prices@pr"                              # waits behind a writer
+		# Without notice, the default fence could terminate this shell before it drops its copy.
+		exec 8<"$1/prices@pr,notice"                       # waits behind a writer
 		now=$(getfattr --absolute-names --only-values -n user.lockfs.generation "$1/prices")
 		if [ "$now" != "$have" ]; then
 			lockfs value 8 >"$work/$2.new"
