@@ -3,8 +3,7 @@
 # immediately. Converting to a stronger mode may wait, but goes ahead of all new requests.
 #
 # What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock
-# away. Nothing stops the shell, which finds out only when its next command on the lock fails. Use
-# lockfs run for work that must not overlap with the next holder's.
+# away. The default fence then terminates the shell before the next holder starts.
 set -eu
 cd "${LOCKS:-/locks}"
 

@@ -3,8 +3,7 @@
 # below it. Each lock below the directory automatically takes an intent lock on it.
 #
 # What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the locks
-# away. Nothing stops the shell, which finds out only when its next command on a lock fails. Use
-# lockfs run for work that must not overlap with the next holder's.
+# away. The default fence then terminates the shell before the next holder starts.
 set -eu
 cd "${LOCKS:-/locks}"
 

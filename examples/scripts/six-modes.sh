@@ -4,8 +4,7 @@
 # writers, and EX excludes every mode except NL.
 #
 # What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock
-# away. Nothing stops the shell, which finds out only when its next command on the lock fails. Use
-# lockfs run for work that must not overlap with the next holder's.
+# away. The default fence then terminates the shell before the next holder starts.
 set -eu
 cd "${LOCKS:-/locks}"
 
