@@ -17,11 +17,7 @@ func TestMain(m *testing.M) {
 // tests/e2e/cli.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
-		Dir: "testdata",
-		Setup: func(env *testscript.Env) error {
-			env.Setenv("LOCKFS_PROTECT_MOUNT_POINT", "false") // so that the work directory can be removed
-			return nil
-		},
+		Dir:  "testdata",
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits},
 	})
 }

@@ -4,10 +4,13 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -29,6 +32,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(childEnv) != "" {
 		os.Exit(m.Run())
 	}
+	harness.EnterNamespaces() // first, because it passes os.Args on
 	flag.Parse()
 	chosenTests = flag.Lookup("test.run").Value.String()
 	os.Args = append(os.Args, "-test.run=^TestOnMounts$") // the harness parses the flags again
@@ -53,9 +57,36 @@ exec chroot "$T/root" "$@"`
 // verdictLine matches the line with which a test binary reports its overall result.
 var verdictLine = regexp.MustCompile(`(?m)^\x16?(PASS|FAIL)\n`)
 
-// TestOnMounts runs the other tests and the examples of this package on a daemon's mounts. It
+// partCount is the number of child processes that share the tests. Most tests wait for a timer, but
+// those of one process cannot run in parallel, because some change its limits or stop its daemon.
+const partCount = 4
+
+// TestOnMounts runs the other tests and the examples of this package on the mounts of daemons. It
 // prints their output as it is, so that go test -json reports each of them under its own name.
 func TestOnMounts(t *testing.T) {
+	harness.NeedMounts(t)
+	list := exec.Command(os.Args[0], "-test.list=.")
+	list.Env = append(os.Environ(), childEnv+"=1")
+	out, err := list.Output()
+	fixture.Must(t, err)
+	names := strings.Fields(string(out))
+
+	for part := range partCount {
+		// A part skips the others' tests instead of selecting its own, so that -run still works.
+		skipped := []string{"TestOnMounts"}
+		for i, name := range names {
+			if i%partCount != part {
+				skipped = append(skipped, name)
+			}
+		}
+		t.Run(fmt.Sprint(part+1), func(t *testing.T) {
+			t.Parallel()
+			runOnMounts(t, "^("+strings.Join(skipped, "|")+")$")
+		})
+	}
+}
+
+func runOnMounts(t *testing.T, skipped string) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}})
 	d.Start("--deadlock-wait", "1s")
 	self, err := os.Executable()
@@ -67,7 +98,7 @@ func TestOnMounts(t *testing.T) {
 		t.Fatal(err)
 	}
 	script := fmt.Sprintf("cd '%s' && %s=1 exec unshare --mount --propagation private sh -c '%s' sh '%s' %s",
-		dir, childEnv, enterRoot, self, childFlags())
+		dir, childEnv, enterRoot, self, childFlags(skipped))
 	r := d.RunScript(t, script, 5*time.Minute)
 	fmt.Print(verdictLine.ReplaceAllString(r.Out, ""))
 	if r.Code != 0 {
@@ -76,8 +107,7 @@ func TestOnMounts(t *testing.T) {
 }
 
 // childFlags returns the flags of the child process, quoted for the shell.
-func childFlags() string {
-	skipped := "^TestOnMounts$"
+func childFlags(skipped string) string {
 	if pattern := flag.Lookup("test.skip").Value.String(); pattern != "" {
 		skipped += "|" + pattern
 	}

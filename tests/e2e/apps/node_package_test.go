@@ -63,7 +63,7 @@ func TestFeedSurvivesReload(t *testing.T) {
 func TestNodeKeepsItsLockThroughAnOutageWhenLinearizable(t *testing.T) {
 	t.Parallel()
 	args := func(int, string) []string { return []string{"--linearizable"} }
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Args: args})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL, Hosts: 2, Voters: 1, Args: args})
 	holder := startNode(t, c.Hosts[1], "lock $M/orders a 600 / $T/end")
 	holder.expect("ready", "held")
 

@@ -26,7 +26,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.UseDefaultFence()
 	harness.Main(m, map[string]harness.Program{"work": workProgram})
 }
 
@@ -78,7 +77,7 @@ func runRound(t *testing.T, kind faultKind) {
 func startCluster(t *testing.T) *harness.Cluster {
 	c := harness.PrepareCluster(t, harness.ClusterOptions{
 		TTL: sessionTTL, Network: true, Views: []string{"lock", "posix"},
-		Args: func(int, string) []string { return []string{"--insecure", "--op-timeout", opTimeout.String()} },
+		Args: func(int, string) []string { return []string{"--op-timeout", opTimeout.String()} },
 	})
 	for _, d := range c.Hosts {
 		d.ExpectFenceGuard()

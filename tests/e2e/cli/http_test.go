@@ -183,7 +183,7 @@ func TestHTTP(t *testing.T) {
 
 	// A second daemon on the same port must report the conflict without creating any files.
 	second := exec.Command(filepath.Join(filepath.Dir(d.mounts), "lockfs"), "mount", "--data-dir", filepath.Join(d.dir, "other"), "--bind",
-		"127.0.0.1:0", "--http", a.at, t.TempDir())
+		"127.0.0.1:0", "--http", a.at, harness.TempDir(t))
 	out, err := second.CombinedOutput()
 	if second.ProcessState.ExitCode() != 69 || !strings.Contains(string(out), "--http "+a.at) || !strings.Contains(string(out), "address already in use") {
 		t.Errorf("a second daemon on the same port exited with %v, want code 69 and an error that names the address:\n%s", err, out)

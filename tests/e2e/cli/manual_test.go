@@ -126,23 +126,17 @@ func runPage(t *testing.T, p page) {
 	mounts := filepath.Join(bin, "mounts")
 	d := &daemon{dir: t.TempDir(), mounts: mounts, path: bin + ":" + os.Getenv("PATH")}
 	t.Cleanup(d.kill)
-	work := t.TempDir()
-	t.Cleanup(func() { unmountBelow(t, work) })
+	work := harness.TempDir(t)
 
 	net := fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))
 	here := strings.NewReplacer("/locks/", d.point("lock")+"/", "/locks ", d.point("lock")+" ", "/posix", d.point("posix"), "/dlmfs", d.point("dlmfs"), "127.0.0.", net)
 	env := []string{"PATH=" + d.path, "HOME=" + work, "LOCKFS_DATA_DIR=" + d.data(), "LOCKFS_BIND=" + net + "9:7420", "LOCKFS_LOG_LEVEL=error"}
-	ttl := harness.LongTTL.String()
-	if types(steps, "kill ") || types(steps, "lockfs revoke ") { // these may wait for a session to expire
-		ttl = "10s"
-	}
-	env = append(env, "LOCKFS_SESSION_TTL="+ttl)
 	if types(steps, "lockfs mount ") {
 		if err := os.MkdirAll(mounts, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	} else {
-		if err := d.start([]string{"--session-ttl", ttl}); err != nil {
+		if err := d.start(nil); err != nil {
 			t.Fatal(err)
 		}
 		env = append(env, "LOCKFS_MOUNT="+d.point("lock"))

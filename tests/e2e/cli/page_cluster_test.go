@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
@@ -19,7 +20,7 @@ func startHTTPCluster(t *testing.T, firstArgs ...string) ([]*daemon, *httpClient
 	first, client := startHTTP(t, append(firstArgs, "--bind", bind(1), "--http", "127.0.0.1:0,0.0.0.0:0")...)
 	hosts := []*daemon{first}
 	for host := 2; host <= 3; host++ {
-		d := &daemon{dir: t.TempDir(), mounts: t.TempDir(), path: first.path}
+		d := &daemon{dir: t.TempDir(), mounts: harness.TempDir(t), path: first.path}
 		t.Cleanup(d.kill)
 		if err := d.start([]string{"--name", fmt.Sprint("host", host), "--bind", bind(host), "--join", network + ".1"}); err != nil {
 			t.Fatal(err)

@@ -37,7 +37,7 @@ func TestPageExplainsWaitsAndFiltersWhatPeopleType(t *testing.T) {
 
 func TestPageWithoutAQuorumStatesNoFacts(t *testing.T) {
 	b := startBrowser(t)
-	hosts, a := startHTTPCluster(t, "--session-ttl", "10s")
+	hosts, a := startHTTPCluster(t)
 	hosts[0].runHolder(t, `exec 9<>$M/job`)
 	b.open("http://" + a.at + "/")
 	b.awaitTexts("#held tbody a", "/job")

@@ -15,10 +15,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-func TestMain(m *testing.M) {
-	harness.EnterMountNamespace()
-	harness.Main(m, nil)
-}
+func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 // scriptTimeout limits the duration of one script.
 const scriptTimeout = 5 * time.Minute
@@ -60,14 +57,13 @@ func TestScripts(t *testing.T) {
 			env.Setenv("PATH", bin+":"+env.Getenv("PATH"))
 			d := &daemon{dir: env.WorkDir, mounts: mounts, path: env.Getenv("PATH")}
 			env.Values["daemon"] = d
+			env.Defer(func() { harness.RemoveMountPoints(test, env.WorkDir) })
 			env.Defer(d.kill)
 			env.Setenv("M", d.point("lock"))
 			env.Setenv("P", d.point("posix"))
 			env.Setenv("D", d.point("dlmfs"))
 			env.Setenv("DATA", d.data())
 			env.Setenv("SHELL", "/bin/sh")
-			env.Setenv("LOCKFS_PROTECT_MOUNT_POINT", "false")
-			env.Setenv("LOCKFS_DEFAULT_FENCE", "false") // the scripts have no PID namespace
 			env.Setenv("PUBLIC", bin)
 			env.Setenv("HOSTS", hosts)
 			env.Setenv("EXAMPLES", examples)
@@ -91,14 +87,7 @@ func TestScripts(t *testing.T) {
 // and returns the directory.
 func publicBinary(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "lockfs-cli")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	if err := os.Chmod(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	dir := harness.TempDir(t)
 	// Copy it in a child process. If this process had the file open for writing, a parallel test's
 	// child could inherit the descriptor and cause ETXTBSY.
 	if out, err := exec.Command("install", harness.Binary(), filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {

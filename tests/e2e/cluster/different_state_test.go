@@ -101,7 +101,7 @@ func TestHostThatStartsInQuarantineStopsCommandsThatSurviveOutages(t *testing.T)
 
 func TestCommandsReportAQuarantine(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, TTL: ttl, Args: func(int, string) []string { return []string{"--insecure"} }})
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, TTL: ttl})
 	quarantined, absent, wrong := c.Hosts[0], c.Hosts[1], c.Hosts[2]
 	writeUntilSnapshot(t, wrong)
 	quarantined.MustRunScript(t, "$BIN run -w 60 $M/job true")

@@ -99,13 +99,13 @@ func TestPartitionedHostLeavesTheValuesAndCannotReadThem(t *testing.T) {
 	stays := c.OtherHosts(lost)[0]
 	c.Hosts[stays].MustRunScript(t, "mkdir $M/web")
 	follower := followValues(t, c.Hosts[stays])
-	member := startMember(t, c.Hosts[lost], "one", "80")
+	startMember(t, c.Hosts[lost], "one", "80")
 	follower.awaitMembers("one@" + harness.HostName(lost) + "=80")
 
 	c.Network.CutLink(lost)
 	follower.awaitMembers("")
 	follower.MustRun("grep -q 'name=one .* data=80$' $M/web/.lock@nl,values")
-	if out := member.MustExit(1, "LC_ALL=C cat $M/web/.lock@nl,values"); !strings.Contains(out, "Input/output error") {
+	if out := c.Hosts[lost].Shell(t).MustExit(1, "LC_ALL=C cat $M/web/.lock@nl,values"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("without a lease, cat prints %q", out)
 	}
 }

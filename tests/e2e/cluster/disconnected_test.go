@@ -36,6 +36,7 @@ func TestLinkDown(t *testing.T) {
 			holder, poller := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 			waiter, third := actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 			holder.MustReturn("ok", "open f rdwr,creat "+file, "write f one", "fsync f", "write f two")
+			holder.Listen("f")
 			poller.MustReturn("ok", "open f rdwr,creat "+file+".p")
 			// The lock is held, so poll returns immediately.
 			poller.MustReturn("[in]", "poll f in,pri 60000")
@@ -81,7 +82,9 @@ func TestPausedHost(t *testing.T) {
 			holder, writer := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 			waiter, keeper := actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 			holder.MustReturn("ok", "open f rdwr,creat "+file, "write f one", "fsync f")
+			holder.Listen("f")
 			writer.MustReturn("ok", "open f rdwr,creat "+file+".w", "write f one", "fsync f")
+			writer.Listen("f")
 
 			leaseEnd := earliestLeaseEnd(t, d)
 			d.Pause(t)
@@ -157,6 +160,7 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	cut, third := followers[0], followers[1]
 	holder, other := actor.Start(t, c.Hosts[cut].LockMount), actor.Start(t, c.Hosts[third].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f")
+	holder.Listen("f")
 	holder.StartCall(fmt.Sprintf("poll f err %d", limit.Milliseconds()))
 
 	c.Network.CutPort(cut, loopaddr.Port)
@@ -190,6 +194,7 @@ func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 		}
 	}
 	away.MustReturn("ok", "open f rdwr,creat d/held")
+	away.Listen("f")
 	c.Network.CutLink(cut)
 
 	// An operation may wait for the partitioned host for up to --op-timeout, which is 5 s. The test

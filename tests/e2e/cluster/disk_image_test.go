@@ -17,7 +17,7 @@ func waitForLog(t *testing.T, d *harness.Daemon, text string) {
 // partitioned. The clone must exit once it finds the original, whose locks stay intact.
 func TestCloneDoesNotCloseTheOriginalsSession(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL, Network: true})
 	follower := c.OtherHosts(c.Leader())[0]
 	original, other := c.Hosts[follower], c.Hosts[c.Leader()]
 	clone := c.PrepareClone(follower, original.SaveDisk())
@@ -181,7 +181,7 @@ func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 
 func loseChanges(t *testing.T, absence string) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, Args: func(int, string) []string { return []string{"--insecure", "--drain", "1s"} }})
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, Args: func(int, string) []string { return []string{"--drain", "1s"} }})
 	first := c.Leader()
 	leader, restored, absent := c.Hosts[first], c.Hosts[c.OtherHosts(first)[0]], c.Hosts[c.OtherHosts(first)[1]]
 
@@ -191,6 +191,7 @@ func loseChanges(t *testing.T, absence string) {
 	absent.Kill()
 	holder := actor.Start(t, leader.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat job", "write f new", "fsync f")
+	holder.Listen("f")
 	job := leader.Shell(t)
 	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
 

@@ -18,6 +18,7 @@ func TestDaemonKilled(t *testing.T) {
 	d, other := c.Hosts[follower], c.Hosts[c.Leader()]
 	holder, waiter := actor.Start(t, d.LockMount), actor.Start(t, other.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a", "write f old", "fsync f", "write f lost")
+	holder.Listen("f")
 	token := parseNumber(holder.Call("token f"))
 	waiter.StartCall("open f rdwr,creat a")
 	waiter.MustWait()
@@ -58,6 +59,7 @@ func TestDaemonRestarts(t *testing.T) {
 	t.Run("in use", func(t *testing.T) {
 		holder := actor.Start(t, d.LockMount)
 		holder.MustReturn("ok", "open f rdwr,creat used")
+		holder.Listen("f")
 		leaseEnd := earliestLeaseEnd(t, d)
 		d.Kill()
 		d.Launch("--session-ttl", hour)
@@ -85,6 +87,7 @@ func TestDaemonRestarts(t *testing.T) {
 	t.Run("in use for a moment", func(t *testing.T) {
 		holder := actor.Start(t, d.LockMount)
 		holder.MustReturn("ok", "open f rdwr,creat moment")
+		holder.Listen("f")
 		d.Kill()
 		d.Start("--session-ttl", hour)
 		waiter.MustReturn("EAGAIN", "open f rdwr,nonblock moment")
@@ -110,7 +113,7 @@ func TestDaemonRestarts(t *testing.T) {
 // has detected the failure, and again once the host is back with a new session.
 func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL})
 	follower := c.OtherHosts(c.Leader())[0]
 	d, other := c.Hosts[follower], c.Hosts[c.Leader()]
 	user := actor.Start(t, d.LockMount)

@@ -18,7 +18,6 @@ import (
 
 func TestMain(m *testing.M) {
 	// TestDaemonRestarts needs to see all processes that use its mounts.
-	harness.EnterMountNamespace()
 	harness.Main(m, map[string]harness.Program{
 		"actor":            actor.Program,
 		"append":           appendProgram,

@@ -20,6 +20,7 @@ func TestQuorumLost(t *testing.T) {
 	d := c.Hosts[left]
 	a, waiter, reader, flocker := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 	a.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f")
+	a.Listen("f")
 
 	// The surviving host knows these files, but another host has their locks cached.
 	for _, file := range []string{"cold", "tried", "waited"} {

@@ -40,7 +40,7 @@ func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 // increment may be lost or duplicated, and only the clients of killed hosts may get an error.
 func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, Args: func(int, string) []string { return relayFlags }})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL, Hosts: 10, Voters: 3, Args: func(int, string) []string { return relayFlags }})
 	counter := func(host int) string { return fmt.Sprint("n", host%3) }
 	var history counterHistory
 	running := make([]*clientproc.Process, len(c.Hosts))
@@ -94,7 +94,7 @@ func TestRelayedHostKeepsLockUntilPartitioned(t *testing.T) {
 	key := filepath.Join(dir, "gossip.key")
 	runProgram(t, "cert", "ca", "--dir", dir)
 	runProgram(t, "keygen", key)
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 1, Network: true, Args: func(host int, address string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 1, Network: true, HasOwnCredentials: true, Args: func(host int, address string) []string {
 		return slices.Concat(relayFlags, certify(t, dir, harness.HostName(host), address), []string{"--gossip-key-file", key})
 	}})
 
@@ -106,6 +106,7 @@ func TestRelayedHostKeepsLockUntilPartitioned(t *testing.T) {
 
 	holder, next := actor.Start(t, d.LockMount), actor.Start(t, c.Hosts[relay].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a")
+	holder.Listen("f")
 	firstEnd := earliestLeaseEnd(t, d)
 	harness.WaitUntil(t, limit, "the lease is extended", func() (string, bool) {
 		return "", earliestLeaseEnd(t, d).After(firstEnd.Add(time.Second))

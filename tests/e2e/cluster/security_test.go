@@ -43,7 +43,7 @@ func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	runProgram(t, "keygen", filepath.Join(other, "gossip.key"))
 	key := []string{"--gossip-key-file", file("gossip.key")}
 
-	c = harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, TTL: ttl, Network: true, Args: func(host int, address string) []string {
+	c = harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, TTL: ttl, Network: true, HasOwnCredentials: true, Args: func(host int, address string) []string {
 		if host == 2 {
 			return nil // this host gets different flags at each start
 		}

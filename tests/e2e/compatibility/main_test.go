@@ -13,7 +13,4 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
-	harness.Main(m, nil)
-}
+func TestMain(m *testing.M) { harness.Main(m, nil) }

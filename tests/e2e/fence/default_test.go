@@ -138,7 +138,7 @@ func startTwoHosts(t *testing.T, ttl string) *harness.Cluster {
 	return harness.StartCluster(t, harness.ClusterOptions{
 		Hosts: 2, Voters: 1, Network: true, Views: []string{"lock", "posix"},
 		Args: func(host int, _ string) []string {
-			return []string{"--insecure", "--drain", "100ms", "--session-ttl", []string{"1m", ttl}[host]}
+			return []string{"--drain", "100ms", "--session-ttl", []string{"1m", ttl}[host]}
 		},
 	})
 }

@@ -106,7 +106,7 @@ func TestWritersEndWhenRunGivesUpOnAHostThatIsCutOff(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{
 		Hosts: 2, Voters: 1, Network: true, Views: []string{"lock"},
 		Args: func(host int, _ string) []string {
-			return []string{"--insecure", "--session-ttl", []string{"30s", "5s"}[host]}
+			return []string{"--session-ttl", []string{"30s", "5s"}[host]}
 		},
 	})
 

@@ -19,7 +19,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.UseDefaultFence()
 	harness.Main(m, map[string]harness.Program{"hold-key": holdKey})
 }
 

@@ -14,7 +14,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterMountNamespace()
 	harness.Main(m, map[string]harness.Program{"take": takeProgram, "flood": floodProgram, "crowd": crowdProgram, "latency": latencyProgram})
 }
 

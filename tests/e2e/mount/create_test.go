@@ -17,7 +17,7 @@ func init() {
 		a, b, s := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), d.Shell(t)
 		s.MustRun(makeKeys)
 		a.MustReturn("ok", "open f rdwr e/key@ex,create", "write f abc", "fsync f")
-		b.StartCall("open f rdonly e/key@ex,create,ttl=50ms")
+		b.StartCall("open f rdonly e/key@ex,create,ttl=50ms,task=1") // the default fence spares a task
 		b.MustWait()
 		return func() {
 			b.MustWait()

@@ -62,7 +62,7 @@ if "@" not in sys.argv[2]:
 // because, like two hosts, they have separate page caches.
 func TestUnlockCommitsStores(t *testing.T) {
 	t.Parallel()
-	second := t.TempDir()
+	second := harness.TempDir(t)
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"posix:" + second}})
 	d.Start()
 	program := filepath.Join(t.TempDir(), "store.py")

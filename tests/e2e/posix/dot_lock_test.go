@@ -68,7 +68,7 @@ func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
 	files := []string{"/d/.lock/.lock", "/d/.lock/EX@h:1", "/d/.lock/dir/.lock/x", "/d/.lockfs/x", "/d/x@ex/x"}
 	s.MustRun(`mkdir -p $P/d/{.lock/dir/.lock,.lockfs,x@ex} && exec 9<$M/d/.lock@cr`)
 	for _, file := range files {
-		s.MustRun(`exec {fd}>$P` + file + ` && flock $fd`)
+		d.Shell(t).MustRun(`exec 9>$P` + file + ` && flock 9`)
 	}
 	if out, want := s.MustRun(`$BIN ls $M | tail -n +2 | cut -d' ' -f1`), "/d/.lock\n"+strings.Join(files, "\n")+"\n"; out != want {
 		t.Errorf("ls lists\n%swant\n%s", out, want)
@@ -96,8 +96,9 @@ func TestLockViewRemovesDirectoryNamedDotLock(t *testing.T) {
 	d.ShellAs(t, "nobody").MustExit(1, `rm -rf $M/app`)
 	s.MustRun(`test -e $P/app/.lock/pid`)
 
-	s.MustRun(`f=$M/app/.lock@dir/pid; exec 9<>$f; $BIN why $f | grep 'is held EX'`)
-	s.MustRun(`$BIN revoke $f | grep 'took EX' && exec 9<&-`)
+	d.Shell(t).MustRun(`exec 9<>$M/app/.lock@dir/pid`)
+	s.MustRun(`f=$M/app/.lock@dir/pid; $BIN why $f | grep 'is held EX'`)
+	s.MustRun(`$BIN revoke $f | grep 'took EX' && flock $f true`)
 
 	s.MustRun(`rm -r $M/app && test ! -e $P/app`)
 }

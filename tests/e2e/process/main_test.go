@@ -9,7 +9,4 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-func TestMain(m *testing.M) {
-	harness.EnterMountNamespace()
-	harness.Main(m, nil)
-}
+func TestMain(m *testing.M) { harness.Main(m, nil) }

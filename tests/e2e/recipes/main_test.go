@@ -14,10 +14,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
-	harness.Main(m, nil)
-}
+func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 // top is the root of the repository.
 const top = "../../.."

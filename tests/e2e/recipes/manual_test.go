@@ -26,13 +26,14 @@ func safeScriptIsTerminated(s scene) checks {
 	return checks{during: func() { s.faulty.awaitExit("job", exitLost) }}
 }
 
-// shellOutlivesItsLocks also covers the scripts in examples/scripts that hold their locks through
-// flock(1) or a descriptor.
+// shellOutlivesItsLocks shows the errors of a shell that the default fence spares. It also covers the
+// scripts in examples/scripts that hold their locks through flock(1), and are terminated.
 func shellOutlivesItsLocks(s scene) checks {
 	s.faulty.start("flock", "flock /locks/counter sh -c 'echo started; exec sleep 1000'")
 	s.faulty.awaitOutput("flock", "started")
 	s.faulty.run("mkdir /locks/db; exec 7</locks/db@ex 8</locks/report@pr,create")
 	s.faulty.run(consoleCommand(s.t, scriptsPage, "exec 9<>"))
+	s.faulty.listen("7 8 9")
 	s.faulty.run("lockfs token 9 >token; lockfs token 9 --sequencer >sequencer")
 	mustBeLost := func() {
 		s.faulty.fails(consoleCommand(s.t, scriptsPage, "lockfs value 9"))
@@ -40,9 +41,14 @@ func shellOutlivesItsLocks(s scene) checks {
 		s.healthy.exits(1, `lockfs check --mount $M "$(cat sequencer)"`)
 		s.healthy.run("for name in counter db report job; do lockfs run -q /locks/$name true; done")
 		s.healthy.run(`test "$(lockfs run -q /locks/job printenv LOCKFS_TOKEN)" -gt "$(cat token)"`)
-		s.faulty.mustBeRunning("flock")
 	}
-	return checks{during: mustBeLost, after: mustBeLost}
+	return checks{
+		during: func() {
+			mustBeLost()
+			s.faulty.awaitExit("flock", exitTerminated)
+		},
+		after: mustBeLost,
+	}
 }
 
 func interruptedJobIsNotRetried(s scene) checks {
@@ -203,9 +209,11 @@ func noticeScriptsAfterALoss(s scene) checks {
 	s.faulty.install("await_notice.py", codeBlock(s.t, notificationsPage, "# await_notice.py"))
 	s.faulty.install("await_notice.sh", codeBlock(s.t, notificationsPage, "# await_notice.sh"))
 	s.faulty.run("exec 9<>/locks/a")
+	s.faulty.listen("9")
 	s.faulty.start("inotify", "bash await_notice.sh blocking")
 	s.faulty.await(`grep -qs ^inotify $(printf '/proc/%s/fdinfo/* ' $(pgrep -f '^inotifywait .*/locks/a'))`)
 	s.faulty.run("exec 9<>/locks/b")
+	s.faulty.listen("9") // after await_notice.py has exited, nobody else would
 	s.faulty.start("poll", "python3 await_notice.py blocking")
 	return checks{
 		during: func() {
@@ -224,6 +232,7 @@ func noticeScriptsAfterALoss(s scene) checks {
 func commandsReportTheOutage(s scene) checks {
 	s.faulty.run("mkdir /locks/primary /locks/later; " + consoleCommand(s.t, valuesPage, "lockfs commit /locks/primary"))
 	s.faulty.run("echo old >/locks/app.env; exec 9<>/locks/app.env")
+	s.faulty.listen("9")
 	return checks{
 		during: func() {
 			s.faulty.fails("echo new | dd conv=fsync status=none >&9")

@@ -70,7 +70,7 @@ func startHosts(t *testing.T, faultyTTL time.Duration) (c *harness.Cluster, faul
 	c = harness.PrepareCluster(t, harness.ClusterOptions{
 		Hosts: 2, Voters: 1, Network: true, Views: []string{"lock", "posix"},
 		Args: func(host int, _ string) []string {
-			return []string{"--insecure", "--drain", "1s", "--session-ttl", ttls[host].String()}
+			return []string{"--drain", "1s", "--session-ttl", ttls[host].String()}
 		},
 	})
 	for _, d := range c.Hosts {
@@ -124,7 +124,7 @@ func playOutage(t *testing.T, o outage) {
 	} else {
 		faulty.Start()
 	}
-	canary.faulty.await("flock -n /locks/canary true 9<&-")
+	openTerminal(t, faulty, canary.faulty.work).await("flock -n /locks/canary true") // the fence has terminated the first
 	playNextStage(all)
 }
 

@@ -87,6 +87,20 @@ func (term *terminal) await(condition string) {
 	})
 }
 
+// listen makes the default fence spare the shell, as it does one that a person types into. It starts
+// a process that polls the given descriptors for POLLPRI.
+func (term *terminal) listen(descriptors string) {
+	term.t.Helper()
+	const program = `import select, sys, time
+poller = select.poll()
+for fd in sys.argv[1:]: poller.register(int(fd), select.POLLPRI)
+poller.poll(0)
+print("listening", flush=True)
+time.sleep(1000)`
+	term.start("listener", "exec python3 -c '"+program+"' "+descriptors)
+	term.awaitOutput("listener", "listening")
+}
+
 // awaitWaiter waits until a request for the lock is listed as waiting.
 func (term *terminal) awaitWaiter(path string) {
 	term.t.Helper()
@@ -147,10 +161,11 @@ func (term *terminal) mustBeRunning(name string) {
 
 // Exit codes that the recipes mention.
 const (
-	exitBusy    = 1
-	exitRefused = 65
-	exitLost    = 74
-	exitKilled  = 137
+	exitBusy       = 1
+	exitRefused    = 65
+	exitLost       = 74
+	exitKilled     = 137
+	exitTerminated = 143
 )
 
 // endlessJob stands in for a reader's own program. It says that it has started, and never ends.

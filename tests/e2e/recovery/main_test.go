@@ -13,7 +13,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterMountNamespace()
 	harness.Main(m, map[string]harness.Program{"actor": actor.Program, "changes": changesProgram, "change-names": changeNamesProgram})
 }
 

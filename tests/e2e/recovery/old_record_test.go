@@ -26,7 +26,9 @@ func TestRolledBackRecordEndsNoNewerSession(t *testing.T) {
 	d.WaitExit(margin)
 	fixture.MountTmpfs(t, "size=4k") // occupies the old mount's device number
 	d.Start()
-	actor.Start(t, d.LockMount).MustReturn("ok", "open f rdwr,creat job")
+	holder := actor.Start(t, d.LockMount)
+	holder.MustReturn("ok", "open f rdwr,creat job")
+	holder.Listen("f")
 	d.Kill()
 	d.RestoreDisk(image)
 	d.Start()

@@ -23,6 +23,8 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	holder.MustReturn("ok", "fsync f")
 	holder.MustReturn("ok", "open p rdwr,creat "+d.PosixMount+"/p")
 	holder.MustReturn("ok", "lock p w 0 10")
+	holder.Listen("f")
+	holder.Listen("p")
 	token := parseNumber(holder.Call("token f"))
 
 	d.Kill()
@@ -64,7 +66,7 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 // that the process had locked becomes invalid. The values of files whose locks were merely cached
 // stay valid.
 //
-// The test needs mounts that have no copies in other namespaces; see harness.EnterMountNamespace.
+// The test needs mounts that have no copies in other namespaces; see harness.EnterNamespaces.
 // Otherwise the daemon could not find all processes that use them.
 func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
 	harness.Main(m, map[string]harness.Program{"holder": holderProgram})
 }
 

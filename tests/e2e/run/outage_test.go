@@ -20,7 +20,7 @@ is() { $BIN ls $M/$1 2>/dev/null | grep -q " $2 "; } # PATH STATE
 // the indexes of its two followers.
 func startOutageCluster(t *testing.T, hasNetwork bool) (c *harness.Cluster, first, second int) {
 	c = harness.StartCluster(t, harness.ClusterOptions{TTL: 5 * time.Second, Network: hasNetwork, Args: func(int, string) []string {
-		return []string{"--insecure", "--drain", "0s"}
+		return []string{"--drain", "0s"}
 	}})
 	hosts := c.OtherHosts(c.Leader())
 	return c, hosts[0], hosts[1]
@@ -201,7 +201,7 @@ func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)
 	sh := newSite(t).shell(c.Hosts[c.Leader()])
-	sh.MustRun(`exec 8<>$M/f 9<>$M/canary; $BIN token 9; $BIN run --max-outage 1h $M/f true 8<&- 9<&- 2>/dev/null & job=$!
+	sh.MustRun(`exec 8<$M/f@ex,create,notice 9<$M/canary@ex,create,notice; $BIN token 9; $BIN run --max-outage 1h $M/f true 8<&- 9<&- 2>/dev/null & job=$!
 		await eval 'ls $M/.lockfs/waiting/f | grep -q .'`)
 	c.Hosts[first].Signal(syscall.SIGSTOP)
 	c.Hosts[second].Signal(syscall.SIGSTOP)

@@ -10,7 +10,5 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
-	harness.UseLongSessions()
 	harness.Main(m, map[string]harness.Program{"actor": actor.Program})
 }

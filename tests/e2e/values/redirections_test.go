@@ -131,6 +131,7 @@ func TestWritesFailWithoutAQuorum(t *testing.T) {
 	for name, calls := range steps {
 		actors[name] = actor.Start(t, host.LockMount)
 		actors[name].MustReturn("ok", "open f wronly,creat "+name, "write f old", "close f", calls[0])
+		actors[name].Listen(strings.Fields(calls[0])[1])
 	}
 
 	voter.Kill()

@@ -81,6 +81,7 @@ func (w *world) open(p *process, f *openFile, flags, suffix string) {
 	f.isRedirection = !f.canRead && !f.isAppend && (suffix == "" || f.lender != nil)
 	d := descriptor{f, p.PID(), w.newName()}
 	w.expect("open", w.callOn(d, "open", flags, w.file+suffix), "ok")
+	p.Listen(d.name)
 	w.model.open(d, strings.Contains(flags, "trunc"))
 }
 
@@ -203,6 +204,7 @@ func (w *world) fork() {
 		if p != parent && p.host == parent.host {
 			inherited := descriptor{d.openFile, p.PID(), w.newName()}
 			w.expect("fork", w.callOn(inherited, "inherit", d.pid, w.callOn(d, "number")), "ok")
+			p.Listen(inherited.name)
 			w.model.open(inherited, false)
 			if d.isRedirection {
 				w.introduce(inherited)

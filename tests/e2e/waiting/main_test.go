@@ -20,7 +20,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
 	harness.Main(m, map[string]harness.Program{"go": goProgram})
 }
 

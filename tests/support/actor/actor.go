@@ -137,6 +137,15 @@ func (a *Actor) MustReturn(want string, calls ...string) {
 	}
 }
 
+// Listen polls a descriptor for POLLPRI, as a program does that wants to be told of a loss. The
+// default fence then spares the actor, so that a test can look at its errors.
+func (a *Actor) Listen(fd string) {
+	a.t.Helper()
+	if result := a.Call("poll " + fd + " pri 0"); !strings.HasPrefix(result, "[") {
+		a.t.Fatalf("poll %s: %s, want a list of events", fd, result)
+	}
+}
+
 // IsWaiting reports whether the call in progress is still blocked after a short time. If the call
 // has finished, IsWaiting returns its result.
 func (a *Actor) IsWaiting() (result string, waiting bool) {

@@ -2,6 +2,8 @@ package harness
 
 import (
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -24,15 +26,17 @@ type Cluster struct {
 type ClusterOptions struct {
 	Hosts   int           // number of hosts; default: 3
 	Voters  int           // target number of voters; default: all hosts, up to the daemon's default
-	TTL     time.Duration // session TTL; default: LongTTL
+	TTL     time.Duration // session TTL; default: the daemon's
 	Network bool          // give each host its own network namespace, so that it can be partitioned
 	Views   []string      // mount views; default: lock
 	// AwaitInit passes --join to every host, including the first, so that no cluster exists until
 	// `lockfs init` runs.
 	AwaitInit bool
 
-	// Args returns extra command-line flags for a host. If it is nil, the only extra flag is
-	// --insecure, and only if Network is set.
+	// HasOwnCredentials leaves it to Args to secure a Network. By default, its hosts share a secret.
+	HasOwnCredentials bool
+
+	// Args returns extra command-line flags for a host. It may be nil.
 	Args func(host int, address string) []string
 }
 
@@ -48,9 +52,6 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	if o.Hosts == 0 {
 		o.Hosts = 3
 	}
-	if o.TTL == 0 {
-		o.TTL = LongTTL
-	}
 	if o.Views == nil {
 		o.Views = []string{"lock"}
 	}
@@ -58,6 +59,11 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	c := &Cluster{t: t, options: o}
 	if o.Network {
 		c.Network = NewNetwork(t, o.Hosts)
+	}
+
+	var credentials []string
+	if o.Network && !o.HasOwnCredentials {
+		credentials = []string{"--secret-file", makeSecret(t)}
 	}
 
 	loopback := loopaddr.ReserveNet()
@@ -72,7 +78,10 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 
 	for i := range o.Hosts {
 		d := Options{Views: o.Views, Bind: fmt.Sprintf("%s:%d", addresses[i], loopaddr.Port)}
-		d.Args = []string{"--name", HostName(i), "--gossip", gossip[i], "--session-ttl", o.TTL.String()}
+		d.Args = []string{"--name", HostName(i), "--gossip", gossip[i]}
+		if o.TTL != 0 {
+			d.Args = append(d.Args, "--session-ttl", o.TTL.String())
+		}
 		if i > 0 || o.AwaitInit {
 			var others []string
 			for j := range o.Hosts {
@@ -85,10 +94,9 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 		if o.Voters != 0 {
 			d.Args = append(d.Args, "--voters", strconv.Itoa(o.Voters))
 		}
+		d.Args = append(d.Args, credentials...)
 		if o.Args != nil {
 			d.Args = append(d.Args, o.Args(i, addresses[i])...)
-		} else if o.Network {
-			d.Args = append(d.Args, "--insecure")
 		}
 		if o.Network {
 			d.CommandPrefix = c.Network.CommandPrefix(i)
@@ -98,6 +106,16 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 
 	t.Cleanup(c.kill)
 	return c
+}
+
+// makeSecret returns the path of a new file for --secret-file.
+func makeSecret(t testing.TB) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "lockfs.secret")
+	if out, err := exec.Command(Binary(), "keygen", path).CombinedOutput(); err != nil {
+		t.Fatalf("lockfs keygen: %v\n%s", err, out)
+	}
+	return path
 }
 
 // StartCluster starts a cluster, and waits until all hosts are members and it has the target number

@@ -15,8 +15,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // Daemon is a lockfs daemon and its mounts. It can be stopped and restarted, and keeps the same
@@ -74,25 +72,12 @@ func Start(t testing.TB, views ...string) *Daemon {
 	return d
 }
 
-// NeedMounts skips the test unless this machine can run daemons with mounts.
-func NeedMounts(t testing.TB) {
-	t.Helper()
-	fixture.NeedFUSE(t)
-}
-
 // Prepare creates the directories of a daemon but does not start it.
 func Prepare(t testing.TB, o Options) *Daemon {
 	t.Helper()
 	NeedMounts(t)
 
-	dir, err := os.MkdirTemp("", "lockfs-test")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chmod(dir, 0o755); err != nil { // other users use the mounts too
-		t.Fatal(err)
-	}
-
+	dir := makePublicDir(t) // other users use the mounts too
 	if o.Data == "" {
 		o.Data = filepath.Join(dir, "data")
 	}

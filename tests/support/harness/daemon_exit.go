@@ -117,16 +117,10 @@ func (d *Daemon) cleanUp() {
 			}
 		}
 
-		for _, point := range d.mountPoints() {
-			// Loop, because a killed daemon may have left a dead mount underneath.
-			for unix.Unmount(point, unix.MNT_DETACH) == nil {
-			}
-		}
-
 		if d.t.Failed() {
 			d.t.Logf("the daemon's log:\n%s", d.log)
 		}
-		_ = os.RemoveAll(d.Dir)
+		RemoveMountPoints(d.t, d.Dir)
 	})
 }
 

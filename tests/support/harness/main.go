@@ -25,7 +25,8 @@ func Binary() string { return os.Getenv(binaryEnv) }
 type Program func(args []string) int
 
 // Main implements a package's TestMain. It builds the lockfs binary, unless LOCKFS_TEST_BINARY is
-// set, and runs the tests. Without -run, it runs none; see [effort.IncludesSlowTests].
+// set, and runs the tests in namespaces of their own; see [EnterNamespaces]. Without -run, it runs
+// none; see [effort.IncludesSlowTests].
 //
 // If the test binary was re-executed as a child process, Main instead acts as a daemon (see
 // [StartHosts]) or runs a client from the programs map. In the harness's shells, the variable $C
@@ -49,6 +50,7 @@ func Main(m *testing.M, programs map[string]Program) {
 	if !effort.IncludesSlowTests() && flag.Lookup("test.bench").Value.String() == "" {
 		os.Exit(runNoTests(m))
 	}
+	EnterNamespaces()
 
 	// SIGINT is ignored if a script started the tests with &. Installing a handler restores the
 	// signal's default action in child processes.
@@ -57,13 +59,7 @@ func Main(m *testing.M, programs map[string]Program) {
 	}
 
 	syscall.Umask(0o022) // tests compare file modes, and share files with other users
-	UseLongSessions()
-	spareHolders()
-	// An immutable directory could not be cleaned up. A variable suits the last release too, which
-	// would refuse the flag.
-	if err := os.Setenv("LOCKFS_PROTECT_MOUNT_POINT", "false"); err != nil {
-		exitWith(err)
-	}
+	scaleSessionTTL()
 	if Binary() != "" {
 		os.Exit(runTests(m))
 	}

@@ -61,6 +61,7 @@ func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 	s := &Shell{daemon: d, t: t, lines: make(chan string, 1024), statements: newStatementChecker(t)}
 	s.cmd = exec.Command("bash", "--norc", "--noprofile")
 	if user != "" {
+		fixture.NeedRoot(t)
 		s.cmd = exec.Command("su", user, "-s", "/bin/bash", "-c", "exec bash --norc --noprofile")
 	}
 	s.cmd.Env = d.shellEnv()
@@ -220,8 +221,8 @@ func (p *Pending) waitUnscaled(limit time.Duration) Result {
 	}
 }
 
-// WaitSoon waits for the command to finish, and fails the test if it took so long that it may have
-// been waiting for a session to expire.
+// WaitSoon waits for the command to finish, and fails the test if it took so long that it must have
+// been waiting for a timeout.
 func (p *Pending) WaitSoon() Result {
 	p.shell.t.Helper()
 	begin := time.Now()

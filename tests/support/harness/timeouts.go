@@ -19,18 +19,22 @@ var (
 	clusterTimeout = 3 * time.Minute * timeScale
 )
 
-// LongTTL is a session TTL that is long enough not to expire by accident, even on a busy machine.
+// LongTTL is the session TTL for a test that must not see a session expire: it pauses or partitions
+// a host for longer than the default TTL allows, or shows that nobody waits for an expiry.
 const LongTTL = time.Minute
 
-// UseLongSessions makes LongTTL the default session TTL of the daemons that this process starts.
-func UseLongSessions() {
+// scaleSessionTTL makes LongTTL the default on an emulated machine, which is too slow for the usual one.
+func scaleSessionTTL() {
+	if timeScale == 1 {
+		return
+	}
 	if err := os.Setenv("LOCKFS_SESSION_TTL", LongTTL.String()); err != nil {
 		exitWith(err)
 	}
 }
 
-// soonLimit is the timeout of WaitSoon. It is shorter than the session TTL in the tests that call
-// WaitSoon, so a command that finishes in time cannot have waited for a session to expire.
+// soonLimit is the timeout of WaitSoon. It is far longer than a busy machine needs, and shorter than
+// LongTTL.
 var soonLimit = 20 * time.Second * timeScale
 
 // timeScale is the factor by which the harness's timeouts are multiplied. It is 1 unless

@@ -42,7 +42,8 @@ var suites = []suite{
 }
 
 func TestLastRelease(t *testing.T) {
-	harness.NeedMounts(t)
+	fixture.NeedRoot(t)
+	fixture.NeedFUSE(t)
 	top, err := filepath.Abs("../../..")
 	fixture.Must(t, err)
 

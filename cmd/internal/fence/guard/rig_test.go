@@ -16,7 +16,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterPIDNamespace()
+	harness.EnterNamespaces()
 	os.Exit(m.Run())
 }
 

@@ -1,10 +1,12 @@
 # For scripts with several hosts: each has a directory with its data, its mount and its log. Ports
-# are this script's own.
+# are this script's own. A script that loses a lock itself must ask for a notice, as in
+# `exec 9<FILE@ex,notice`, or the default fence terminates it.
 port=$((10000 + 2 * ($$ % 10000))) gossip=$((port + 1))
 declare -A pid
 trap 'end 2>/dev/null' EXIT
 trap 'exit 1' TERM
 end() {
+	exec 3<&- 4<&- 5<&- 6<&- 7<&- 8<&- 9<&- # or the default fence would terminate this shell
 	kill -9 ${pid[@]}
 	wait
 	for d in $PWD/host*; do umount -l $d/m; done # */m does not match a dead mount
@@ -18,7 +20,7 @@ config() { # NAME ADDRESS [ADVERTISED]: NAME.toml, with TLS and a key for gossip
 		echo "gossip = '$2:$gossip'"
 		echo "join = ['127.0.13.1:$gossip', '127.0.13.2:$gossip', '127.0.13.3:$gossip']"
 		echo "data-dir = '$PWD/$1/data'"
-		echo "session-ttl = '${ttl:-1m}'" # a script that waits for the end of a session sets ttl
+		echo "session-ttl = '${ttl:-10s}'" # the default; a script that waits for the end of a session sets a shorter one
 		echo "drain = '1s'"
 		[ ! -e keys/$1.pem ] || echo "tls-ca = '$PWD/keys/ca.pem'"
 		[ ! -e keys/$1.pem ] || echo "tls-cert = '$PWD/keys/$1.pem'"

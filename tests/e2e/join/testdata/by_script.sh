@@ -5,7 +5,6 @@ lockfs keygen secret >/dev/null
 configure() { # HOST BIND JOIN
 	install -m 600 secret "$1/etc/lockfs/lockfs.secret"
 	block_of 'bind = ' | sed "s/^bind = .*/bind = '$2'/; ${3:+s/^join = .*/join = '$3'/}" >"$1/etc/lockfs/lockfs.toml"
-	echo "session-ttl = '1m'" >>"$1/etc/lockfs/lockfs.toml"
 }
 
 echo "- the host's own name is a loopback address, as Debian's installer leaves it"

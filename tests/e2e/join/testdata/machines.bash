@@ -23,7 +23,6 @@ boot() {
 		mkdir -p "host$n/etc/lockfs"
 		cp /etc/{passwd,group} "host$n/etc"
 		cp "$top/examples/systemd/lockfs.toml" "host$n/etc/lockfs"
-		echo "session-ttl = '1m'" >>"host$n/etc/lockfs/lockfs.toml" # no lock is lost on a busy machine
 		read -r _ < <(exec unshare --mount --net --uts sh -ec "hostname host$n; mount --bind host$n/etc /etc; mount -t tmpfs none /run
 			mount -t tmpfs none /var/lib; ip link set lo up; echo \$\$ >host$n.pid; echo; exec sleep infinity")
 		ip link add "port$n" type veth peer name eth0 netns "$(<"host$n.pid")"
