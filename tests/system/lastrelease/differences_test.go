@@ -16,8 +16,63 @@ type difference struct {
 }
 
 // The lists in this file apply to release 0.13. Empty them when you record the next one.
-var differences = []difference{}
+var differences = []difference{
+	{
+		test: "TestOnMounts", reason: "the harness passes os.Args on to its namespaces",
+		file:         "fs/client/main_linux_test.go",
+		replacements: map[string]string{"\tflag.Parse()\n": "\tharness.EnterNamespaces()\n\tflag.Parse()\n"},
+	},
+	{
+		test: "TestScripts/hold_directory", reason: "no host acts on the attribute of 0.12's holds",
+		file:         "tests/e2e/cli/testdata/hold_directory.txtar",
+		replacements: map[string]string{"! exec setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.lockfs-hold-stamp -v x $M/revoked\nstderr 'not permitted'\n": ""},
+	},
+	setEphemeral("TestScripts/key_names_checked", "cli/testdata/key_names_checked.txtar",
+		": <$M/kept/.lock@nl,ephemeral=0", "setfattr -n user.lockfs.ephemeral -v 0 $M/kept; : <$M/kept/.lock@nl,ephemeral=keys"),
+	setEphemeral("the tests of alias options", "apps/alias_options_test.go",
+		": <$M/keys@nl,ephemeral=1", "setfattr -n user.lockfs.ephemeral -v 1 $M/keys"),
+	setEphemeral("the tests of create", "mount/create_test.go",
+		": <$M/e/.lock@nl,ephemeral=1", "setfattr -n user.lockfs.ephemeral -v 1 $M/e"),
+	setEphemeral("the tests of key files", "mount/key_files_test.go",
+		"true <$1/.lock@nl,ephemeral=$2", "{ [ $2 = keys ] || setfattr -n user.lockfs.ephemeral -v $2 $1; } && true <$1/.lock@nl,ephemeral=keys"),
+	setEphemeral("the test of a partition", "waiting/partition_test.go",
+		": <$M/e/.lock@nl,ephemeral=1", "setfattr -n user.lockfs.ephemeral -v 1 $M/e"),
+}
+
+// releasedSettings has the settings that the release's harness gave every daemon.
+var releasedSettings = map[string]string{
+	"LOCKFS_DEFAULT_FENCE":       "false",
+	"LOCKFS_PROTECT_MOUNT_POINT": "false",
+	"LOCKFS_SESSION_TTL":         "1m",
+}
+
+// releasedHarness has the functions that the release's tests call, and the current harness lacks.
+const releasedHarness = `package harness
+
+func EnterPIDNamespace()   {}
+func EnterMountNamespace() {}
+func UseLongSessions()     {}
+
+func (d *Daemon) PrepareOldCluster(uint32) { d.t.Skip("a daemon serves no programs below format level 6") }
+`
 
 // obsoleteTests lists the release's tests of things that are gone on purpose, by reason. Each entry
 // is a pattern for go test's -skip.
-var obsoleteTests = map[string][]string{}
+var obsoleteTests = map[string][]string{
+	"they need a daemon or a package of 0.12": {
+		"TestPackagesRefuseAnIncompleteUpgrade", "TestPackageOfTheLastReleaseSharesADirectory",
+	},
+	"they test the alias options of 0.12's packages": {
+		"TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral", "TestDaemonWarnsOnceOfADirectoryWithEmptyFiles",
+		"TestAliasMakesOnlyAnEmptyDirectoryEphemeral", "TestOlderSettingReplacesKeysOnlyIfNoValueIsLost",
+		"TestRefusedOptionLeavesADirectoryUnchanged", "TestWhoeverMayDeleteFilesCanSetADirectoryUpForKeys",
+	},
+}
+
+// setEphemeral adapts a test that sets a directory up with an alias option of 0.12's packages.
+func setEphemeral(test, file, old, replacement string) difference {
+	return difference{
+		test: test, reason: "only setfattr sets ephemeral to 0 or 1",
+		file: "tests/e2e/" + file, replacements: map[string]string{old: replacement},
+	}
+}

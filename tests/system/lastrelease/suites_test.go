@@ -54,9 +54,12 @@ func TestLastRelease(t *testing.T) {
 		t.Setenv("LOCKFS_TEST_BINARY", binary)
 	}
 	t.Setenv("LOCKFS_TEST_PROGRAMS", cmp.Or(os.Getenv("LOCKFS_TEST_PROGRAMS"), programs))
-	t.Setenv("LOCKFS_DEFAULT_FENCE", "false") // its tests look at the errors of a holder after a loss
+	for name, value := range releasedSettings {
+		t.Setenv(name, value)
+	}
 
 	tree := copyWithReleasedTests(t, top)
+	fixture.Must(t, os.WriteFile(filepath.Join(tree, "tests/support/harness/released.go"), []byte(releasedHarness), 0o644))
 	for _, d := range differences {
 		d.apply(t, tree)
 	}
