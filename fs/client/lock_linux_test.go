@@ -354,6 +354,7 @@ func TestLockInDirectoryWithoutReadPermission(t *testing.T) {
 		must(t, err, unix.EACCES)
 		return
 	}
+	fixture.NeedRoot(t)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

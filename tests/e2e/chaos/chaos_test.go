@@ -50,6 +50,7 @@ func TestEveryWorkloadUnderEveryFault(t *testing.T) {
 
 // runRound starts all workloads on a new cluster, and injects each fault of the given kind in turn.
 func runRound(t *testing.T, kind faultKind) {
+	fixture.NeedRoot(t) // the workers act as several users
 	fixture.NeedPrograms(t, "cc")
 	harness.UseOwnSharedMemory(t)
 	r := startRound(t, startCluster(t), kind)

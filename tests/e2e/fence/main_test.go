@@ -68,6 +68,7 @@ func withArgs(args ...string) func(*harness.Daemon) []string {
 // makeCgroup creates a cgroup for the duration of the test and returns its directory.
 func makeCgroup(t *testing.T) string {
 	t.Helper()
+	fixture.NeedRoot(t)
 	harness.NeedMounts(t)
 	root, err := os.MkdirTemp("", "cgroups")
 	fixture.Must(t, err)

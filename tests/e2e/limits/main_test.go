@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -22,6 +23,7 @@ const userA, userB = 61001, 61002
 
 // startDaemon starts a daemon, and makes the root of its mount writable by every user.
 func startDaemon(t testing.TB, args ...string) *harness.Daemon {
+	fixture.NeedRoot(t) // the programs act as several users
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: args})
 	d.Start()
 	d.MustRunScript(t, `chmod 755 $T; chmod 1777 $M; install -m 644 /dev/null $M/job; head -c 100000 /dev/zero >$M/large`)

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -77,6 +78,7 @@ func (m mount) view() string {
 }
 
 func TestPermissionsAreEnforcedOnEveryMount(t *testing.T) {
+	fixture.NeedRoot(t)
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix", "dlmfs"}})
 	var args []string
 	for _, m := range mounts {

@@ -18,6 +18,7 @@ const asUser = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 // The test replaces /dev/fuse for this process and its children, so it cannot run in parallel with
 // other tests.
 func TestUnprivilegedUser(t *testing.T) {
+	fixture.NeedRoot(t)
 	fixture.NeedPrograms(t, "fusermount3")
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()},
 		CommandPrefix: []string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}})
