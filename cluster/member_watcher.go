@@ -84,7 +84,6 @@ func (w *memberWatcher) watchMembers() {
 		w.updatePeers(others)
 		w.placement.saveRoots()
 		w.dropRemovedHosts()
-		w.warnOfOldHosts(others)
 		fullDisks.report(others)
 		slowDisks.report(others)
 		w.roster.isAnyDiskSlow.Store(len(slowDisks.reported) > 0)

@@ -139,18 +139,6 @@ func oldHostsError(hosts []state.Host) error {
 		"see lockfs help upgrading", listHosts(names), OldestVersion)}
 }
 
-// warnOfOldHosts reports a running host that no refusal has kept out. A leader of the previous
-// release admits any host, and a host of that release can be downgraded by a reload.
-func (h *localHost) warnOfOldHosts(others []gossip.Member) {
-	for _, m := range others {
-		if m.State == gossip.Alive && IsTooOld(m.Version) {
-			h.rateLog.Warn("too old", "a host is too old to run next to this version, and keeps this host from restarting; upgrade it to "+OldestVersion,
-				"host", printable(m.Name), "version", printable(m.Version))
-			return
-		}
-	}
-}
-
 // checkVersion returns an error if the requesting host's version is too old for this leader, or for
 // the cluster's format level.
 func (m *membership) checkVersion(req *clusterpb.AdmitRequest) *clusterpb.Error {

@@ -23,8 +23,8 @@ waiting for. It does not install anything: install the new version on one host a
 each daemon.
 
 The cluster's format level determines what its log may contain. It is raised one hour after all
-hosts support the next level. Until then, any host can be downgraded to its previous version;
-afterward, none can. Pass --now to skip the one-hour wait.
+hosts support the next level. Afterward, no host can be downgraded to a version that does not read
+that level. Pass --now to skip the one-hour wait.
 
   READS     the newest format level that the host supports, or ? if it is not responding
   RUNNING   the time since its daemon started`,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // This file implements the health and readiness checks for --http. Anyone who can connect can read
@@ -59,6 +60,8 @@ func (d *daemon) Ready() error {
 		return errors.New("draining")
 	case isCutOff && d.addressProblem() != "":
 		return errors.New(d.addressProblem())
+	case s.Session == 0 && d.node.IsReady() && a.Host.View().Level() < state.OldestServedLevel:
+		return errors.New("the cluster's format level is too low; see lockfs upgrade")
 	case s.Session == 0:
 		return errors.New("no session: the cluster does not answer, or this host has not joined it yet" + missing)
 	case s.Jeopardy:

@@ -67,7 +67,7 @@ func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, E
 
 // DaemonTooOld returns the error for a request that the running daemon does not know.
 func DaemonTooOld(op, path string) *Error {
-	return &Error{Op: op, Path: path, What: "the daemon is too old for this command",
+	return &Error{Op: op, Path: path, What: "the daemon, or its format level, is too old for this command",
 		Do: "upgrade it; see lockfs help upgrading", Code: Unavailable}
 }
 

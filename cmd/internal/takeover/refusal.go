@@ -30,13 +30,13 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 	case a.IsOutsideService(pid):
 		answer.Refused = "the running daemon is a systemd service, and systemd could neither monitor nor stop a daemon outside the service"
 		answer.Do = "run lockfs reload or systemctl reload lockfs"
-	case cluster.IsTooOld(r.Version):
-		answer.Refused = "version " + r.Version + " cannot take over from version " + a.Version
-		answer.Do = "downgrade to " + cluster.OldestVersion + " first, on every host"
 	case r.Level < level:
 		answer.Refused = fmt.Sprintf("version %s reads format level %d, and the cluster has level %d, which version %s reads", r.Version, r.Level,
 			level, a.Version)
-		answer.Do = "install a version that reads it; hosts can no longer be downgraded"
+		answer.Do = "install a version that reads it; only a restore leads back to an older one"
+	case cluster.IsTooOld(r.Version):
+		answer.Refused = "version " + r.Version + " cannot take over from version " + a.Version
+		answer.Do = "downgrade to " + cluster.OldestVersion + " first, on every host"
 	case a.Options.Witness != (len(r.Mounts) == 0):
 		answer.Refused = "a reload cannot change the witness setting"
 		answer.Do = "restart the daemon"

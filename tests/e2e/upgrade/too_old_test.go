@@ -113,7 +113,7 @@ func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	}
 
 	t.Log("the old version can neither come back nor take over")
-	mustRefuseReload(t, a, tooOld, "downgrade to "+released.Last.Name+" first")
+	mustRefuseReload(t, a, tooOld, "and the cluster has level 6")
 	stop(t, third)
 	third.SetProgram(tooOld)
 	if r := third.MustRefuse(); !strings.Contains(r.Out, "is of format 6") {
