@@ -179,16 +179,18 @@ func TestOldVersionsHaveStoppedOnlyIfMostVotersRespond(t *testing.T) {
 	current := func(name string) HostProgram { return HostProgram{Host: name, Version: "0.99.0", Reads: 6} }
 	silent := func(name string) HostProgram { return HostProgram{Host: name, Version: "0.1.0"} }
 	previous := func(name string) HostProgram { return HostProgram{Host: name, Version: OldestVersion + ".0", Reads: 6} }
+	mayHoldLocks := func(name string) bool { return name == "holder" }
 	for name, test := range map[string]struct {
 		hosts []HostProgram
 		want  bool
 	}{
 		"a voter and a nonvoter are down": {[]HostProgram{current("a"), current("b"), silent("c"), silent("d")}, true},
+		"a silent host has a session":     {[]HostProgram{current("a"), current("b"), current("c"), silent("holder")}, false},
 		"most voters are silent":          {[]HostProgram{current("a"), silent("b"), silent("c"), current("d")}, false},
 		"a voter is older":                {[]HostProgram{current("a"), current("b"), previous("c"), current("d")}, false},
 		"a nonvoter is older":             {[]HostProgram{current("a"), current("b"), current("c"), previous("d")}, false},
 	} {
-		if err := checkOldVersionsHaveStopped(test.hosts, []string{"a", "b", "c"}); (err == nil) != test.want {
+		if err := checkOldVersionsHaveStopped(test.hosts, []string{"a", "b", "c"}, mayHoldLocks); (err == nil) != test.want {
 			t.Errorf("%s: the check returned %v, want success: %t", name, err, test.want)
 		}
 	}

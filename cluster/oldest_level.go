@@ -65,16 +65,19 @@ func (u *upgrader) awaitLevel(ctx context.Context, level uint32, timeout time.Du
 // raiseStoppedCluster raises the format level to state.OldestServedLevel, unless an older version
 // is running. It runs on the leader.
 //
-// Unlike raiseLevel, it does not wait for the members that are down, because nobody has a mount
-// through which an operator could remove them. Such a member is refused if it returns with a version
-// that cannot read the new level.
+// Unlike raiseLevel, it waits for a member that is down only until that member's session has expired,
+// because nobody has a mount through which an operator could remove it. Such a member is refused if
+// it returns with a version that cannot read the new level.
 func (u *upgrader) raiseStoppedCluster(ctx context.Context) error {
 	members := u.roster.members()
 	var voterNames []string
 	for _, id := range u.roster.voters() {
 		voterNames = append(voterNames, members[string(id)].Name)
 	}
-	if err := checkOldVersionsHaveStopped(u.queryFormatLevel(ctx).Hosts, voterNames); err != nil {
+	hosts := u.queryFormatLevel(ctx).Hosts
+	view := u.replica.view()
+	mayHoldLocks := func(name string) bool { return hasSession(view, name) }
+	if err := checkOldVersionsHaveStopped(hosts, voterNames, mayHoldLocks); err != nil {
 		return err
 	}
 
@@ -90,19 +93,17 @@ func (u *upgrader) raiseStoppedCluster(ctx context.Context) error {
 	return nil
 }
 
-// checkOldVersionsHaveStopped returns an error unless a majority of the voters has responded, and no
-// host that has responded runs the previous release or an older one. Without that majority, the
-// silent hosts could be the ones that have elected this leader.
-func checkOldVersionsHaveStopped(hosts []HostProgram, voterNames []string) error {
+// checkOldVersionsHaveStopped returns an error if a host may be running the previous release or an
+// older one. A silent host may be, for as long as it has a session. A majority of the voters must also
+// have responded, or the silent hosts could be the ones that have elected this leader.
+func checkOldVersionsHaveStopped(hosts []HostProgram, voterNames []string, mayHoldLocks func(name string) bool) error {
 	hasResponded := map[string]bool{}
 	for _, h := range hosts {
-		if h.Reads == 0 {
-			continue
+		hasResponded[h.Host] = h.Reads != 0
+		mayBeRunning := hasResponded[h.Host] || mayHoldLocks(h.Host)
+		if mayBeRunning && isBefore(h.Version, oldestMinorVersion+1) {
+			return fmt.Errorf("%s may be running version %s", h.Host, h.Version)
 		}
-		if isBefore(h.Version, oldestMinorVersion+1) {
-			return fmt.Errorf("%s is running version %s", h.Host, h.Version)
-		}
-		hasResponded[h.Host] = true
 	}
 
 	responses := 0

@@ -63,7 +63,8 @@ func (d *daemon) findStartBlocker() startBlocker {
 	}
 	if level := d.host.View().Level(); d.node.IsReady() && level < state.OldestServedLevel {
 		return startBlocker{slog.LevelWarn, "for lockfs upgrade --now", fmt.Sprintf("the cluster has format level %d, and this version needs "+
-			"level %d; run lockfs upgrade --now on a host that still runs %s", level, state.OldestServedLevel, cluster.OldestVersion), nil}
+			"level %d; run lockfs upgrade --now on a host that still runs %s, or if all older daemons have stopped, "+
+			"wait for their sessions to expire", level, state.OldestServedLevel, cluster.OldestVersion), nil}
 	}
 	if d.node.IsReady() {
 		return startBlocker{slog.LevelInfo, "for its session", "waiting for the cluster to open the session of this host", nil}

@@ -142,12 +142,16 @@ func TestLeaderKeepsTheLevelWhileAnOlderVersionRuns(t *testing.T) {
 	other.SetProgram(last)
 	other.TakeOver()
 
+	t.Log("the other host does not respond, but still has its session")
 	stop(t, voter)
+	other.Pause(t)
 	voter.SetProgram("")
 	voter.Launch()
 	harness.WaitUntil(t, exitTime, "the advice", func() (string, bool) {
 		return voter.Log(), strings.Contains(voter.Log(), "run lockfs upgrade --now")
 	})
+	other.Continue()
+	other.MustRunScript(t, "flock $M/barrier true")
 	mustHold()
 	waitForLevel(t, other, released.TooOld.Level)
 
