@@ -100,8 +100,11 @@ func (f *FS) getAttrOfUnreadFile(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Sta
 		return st
 	}
 	out.SetTimeout(0)
-	f.noteRepliedSize(n, out.Size)
-	if n != nil && out.Size == uint64(len(n.Value)) {
+	if n == nil {
+		return fuse.OK
+	}
+	f.unreadFiles.noteDescribed(n.Ino, fingerprintOfReply(n, out.Size))
+	if out.Size == uint64(len(n.Value)) {
 		for _, h := range readers {
 			h.stayOnSizedVersion(n.Value, in.Pid)
 		}
@@ -109,16 +112,13 @@ func (f *FS) getAttrOfUnreadFile(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Sta
 	return fuse.OK
 }
 
-// noteRepliedSize records a size that the kernel may keep, and use for a reader's lseek(2). That
-// includes the replies to the daemon's own calls. n is the node that the reply describes, or nil.
-func (f *FS) noteRepliedSize(n *state.Node, size uint64) {
-	switch {
-	case n == nil:
-	case size == uint64(len(n.Value)):
-		f.unreadFiles.noteDescribed(n.Ino, readcursor.FingerprintOf(n.Value))
-	default: // a writer gets the size of its buffer, and so does everyone while that is being committed
-		f.unreadFiles.noteDescribed(n.Ino, readcursor.FingerprintOfLength(size))
+// fingerprintOfReply identifies the version whose size a reply about n has given. A writer gets the
+// size of its buffer instead of the value's, and so does everyone while that is being committed.
+func fingerprintOfReply(n *state.Node, size uint64) readcursor.Fingerprint {
+	if size == uint64(len(n.Value)) {
+		return readcursor.FingerprintOf(n.Value)
 	}
+	return readcursor.FingerprintOfLength(size)
 }
 
 // readersOfGetAttr returns the unread descriptors that a GETATTR may be for, and whether the host
@@ -132,7 +132,7 @@ func (f *FS) readersOfGetAttr(in *fuse.GetAttrIn) (readers []*handle, isBehind b
 	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
 		if h, ok := f.handles.get(in.Fh()).(*handle); ok {
 			f.unreadFiles.update(h, func(u *unreadFile) {
-				u.hasSought = true
+				u.noteSeek()
 				add(h, u)
 			})
 		}

@@ -34,6 +34,9 @@ type unreadFile struct {
 	// described lists the versions whose sizes the reader may have: the one at its open, and those in
 	// the latest replies to any process, because that process may have inherited the descriptor.
 	described []readcursor.Fingerprint
+	// ownReply is the version in the latest reply to the daemon's own call, or nil. No reader was given
+	// that size, but the kernel may keep it, and then uses it for a seek to the end.
+	ownReply *readcursor.Fingerprint
 }
 
 // maxDescribed limits the length of unreadFile.described.
@@ -127,6 +130,25 @@ func (t *unreadFiles) noteSought(ino, size uint64) {
 		if u.hasSought {
 			u.describe(readcursor.FingerprintOfLength(size))
 		}
+	}
+}
+
+// noteOwnReply records that a reply to the daemon's own call has given the kernel a version's size.
+func (t *unreadFiles) noteOwnReply(ino uint64, version readcursor.Fingerprint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, u := range t.files[ino] {
+		u.ownReply = &version
+		if u.hasSought {
+			u.describe(version)
+		}
+	}
+}
+
+func (u *unreadFile) noteSeek() {
+	u.hasSought = true
+	if u.ownReply != nil {
+		u.describe(*u.ownReply)
 	}
 }
 

@@ -130,6 +130,20 @@ func TestReaderGetsTheValueWhoseSizeItKnows(t *testing.T) {
 	reader.MustReturn(`""`, "open w wronly,trunc f", "close w", "read f 99")
 }
 
+func TestFirstReadMayEndAtASizeThatNobodyAskedFor(t *testing.T) {
+	t.Parallel()
+	hosts := harness.StartHosts(t, 2, harness.LongTTL, "lock")
+	writer, reader := hosts[0].Shell(t), actor.Start(t, hosts[1].LockMount)
+	writer.MustRun("echo a >$M/f; touch $M/other")
+	hosts[1].MustRunScript(t, "sync $M")
+	reader.MustReturn("ok", "open f rdonly f")
+	for _, value := range []string{"bbbb", "cccccccccc"} {
+		writer.MustRun("printf " + value + " >$M/f")
+		hosts[1].MustRunScript(t, "sync $M; flock $M/other true") // a grant refreshes the kernel's sizes
+	}
+	reader.MustReturn(`"cccc"`, "read f 4")
+}
+
 // tail(1) seeks to the end, by the size that the kernel has. It may fail, but must not cut a value.
 func TestSeekToTheEndNextToAWriterOnAnotherHost(t *testing.T) {
 	t.Parallel()
