@@ -138,9 +138,10 @@ func (f *FS) findEphemeral(dir uint64, name string) uint64 {
 	return 0
 }
 
-// checkEphemeralOutput refuses a write whose value nobody could ever read. A redirection publishes
-// its value at the close that also releases its lock. In a directory with ephemeral=1, that deletes
-// the file, unless another lock keeps it.
+// checkEphemeralOutput refuses a write that would otherwise be lost in silence. A redirection
+// publishes its value at the close that also releases its lock. In a directory with ephemeral=1, that
+// deletes the file, unless another lock keeps it. The write must fail, because shells ignore the
+// result of a close. That also refuses the rare writer that would have called fsync(2).
 func (h *handle) checkEphemeralOutput() syscall.Errno {
 	v := h.fs.host.View()
 	n := v.Node(h.ino)
@@ -154,18 +155,29 @@ func (h *handle) checkEphemeralOutput() syscall.Errno {
 	h.mu.Lock()
 	releasesAtCommit := h.isRedirection() && !h.isBorrower()
 	h.mu.Unlock()
-	if !releasesAtCommit {
+	if !releasesAtCommit || h.fs.hasSecondLock(v, h.ino) {
 		return 0
+	}
+	return syscall.EMEDIUMTYPE
+}
+
+// hasSecondLock reports whether a file that a local process has locked also has a byte-range lock,
+// another host's lock, or another local one.
+func (f *FS) hasSecondLock(v *state.View, ino uint64) bool {
+	for range v.Ranges(ino) {
+		return true
+	}
+	for lock := range v.HostLocks(ino) {
+		if lock.Session != f.host.Session() {
+			return true
+		}
 	}
 
 	heldLocks := 0
-	h.fs.host.EachLockMode(h.ino, func(mode, _ queue.Mode, _ uint64) {
+	f.host.EachLockMode(ino, func(mode, _ queue.Mode, _ uint64) {
 		if mode != queue.None {
 			heldLocks++
 		}
 	})
-	if heldLocks > 1 {
-		return 0
-	}
-	return syscall.EMEDIUMTYPE
+	return heldLocks > 1
 }

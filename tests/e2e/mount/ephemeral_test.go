@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/actor"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -64,4 +65,15 @@ func TestOutputThatItsOwnCloseWouldDeleteFails(t *testing.T) {
 		}
 	}
 	s.MustRun("cd /")
+}
+
+func TestOutputIsStoredIfAnotherLockKeepsItsEphemeralFile(t *testing.T) {
+	t.Parallel()
+	hosts, s, other := startKeyHosts(t)
+	other.MustRun("exec 9<$M/e/remote@nl,create")
+	s.MustRun("sync $M; echo up >$M/e/remote; grep -x up $M/e/remote")
+
+	a := actor.Start(t, hosts[0].LockMount)
+	a.MustReturn("ok", "open f wronly,creat e/pid", "lock f w 0 0", "write f 123", "fsync f")
+	other.MustRun("sync $M; grep -x 123 $M/e/pid")
 }
