@@ -188,7 +188,8 @@ func (m *memberFile) newRegister(c *lockd.Call, r memberRequest) (*statepb.Regis
 	pid := process.Tgid(c.PID)
 	op := &statepb.Register{
 		Parent: dir.Ino, Name: []byte(m.state.Name), Id: m.state.ID, Health: uint32(r.health), Value: r.value,
-		Holder: &statepb.Holder{Pid: pid, Uid: m.state.UID, Comm: []byte(process.Comm(pid))}, ReplacesValue: dir.Ephemeral,
+		Holder:        &statepb.Holder{Pid: pid, Uid: m.state.UID, Comm: []byte(process.Comm(pid))},
+		ReplacesValue: dir.Ephemeral, // a value there belongs to a lock that has ended
 	}
 	if n == nil {
 		if refusal := f.checkCreation(c, dir, m.state.Name); refusal != 0 {

@@ -88,7 +88,7 @@ func (o *options) checkFileIsPossible(path string) error {
 }
 
 // warnOfFileWithSlash warns if path ends with a slash, but is a file. That is no error, because
-// the run of version 0.12 creates a file for such a path, and its commands must be excluded.
+// other commands may lock that file, and must be excluded.
 func (o *options) warnOfFileWithSlash(path, file string) {
 	if info, err := os.Stat(file); err == nil && !info.IsDir() {
 		output.Linef(os.Stderr, "lockfs: %s %s: this locks a file, not a directory; remove the file, or omit the slash", o.commandName, path)

@@ -39,6 +39,7 @@ cat >&2 <<END
 lockfs: the previous version is still running, because "$reload" failed with the error above.
 Fix the problem and run the command again, passing the daemon's --data-dir or --config if needed.
 If it says to upgrade to an earlier version first, install that one now: this version cannot start
-next to older hosts. Otherwise, you can also restart the daemon, which releases its locks.
+next to older hosts. If it says to run "lockfs upgrade --now", do that before any restart.
+Otherwise, you can also restart the daemon, which releases its locks.
 END
 exit 0

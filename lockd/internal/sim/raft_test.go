@@ -398,7 +398,7 @@ func (h *host) proposeDue() {
 			})
 		}
 		h.appendEntry(entry)
-		// Up to version 0.9, a deposed leader may forward the entry that it could not append.
+		// The state must also be safe if a deposed leader's entry reaches its successor.
 		if h.s.hasOldVersions() && h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
 			h.s.raft.staleEntries[string(entry)] = true
 			h.schedule(h.s.randomTime(300*ms), func() { h.send(func(to *host) { to.appendEntry(entry) }) })
