@@ -60,5 +60,5 @@ func TestNotify(t *testing.T) {
 		t.Fatal(err)
 	}
 	hears("STOPPING=1")
-	d.shell(t, "while grep -q "+d.mounts+" /proc/mounts; do sleep 0.05; done")
+	d.shell(t, "while grep -q '"+d.mounts+".* fuse' /proc/mounts; do sleep 0.05; done")
 }

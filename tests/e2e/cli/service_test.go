@@ -141,7 +141,7 @@ func TestStopDuringReloadDrains(t *testing.T) {
 			await("STOPPING=1")
 			d.shell(t, "until grep -q draining $M/.lockfs/status; do sleep 0.02; done")
 			release()
-			d.shell(t, "while grep -q "+d.mounts+" /proc/mounts; do sleep 0.02; done")
+			d.shell(t, "while grep -q '"+d.mounts+".* fuse' /proc/mounts; do sleep 0.02; done")
 			if err := d.cmd.Wait(); err != nil {
 				t.Errorf("the old daemon exited with %v after the reload, want success", err)
 			}

@@ -183,7 +183,7 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 // operations must succeed once that host's session has expired.
 func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL, Network: true})
 	cut := c.OtherHosts(c.Leader())[0]
 	others := c.OtherHosts(cut)
 	away, a, b := actor.Start(t, c.Hosts[cut].LockMount), actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)

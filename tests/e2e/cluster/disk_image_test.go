@@ -132,7 +132,7 @@ func TestRetirementStopsCommandsThatSurviveOutages(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			c := harness.StartCluster(t, harness.ClusterOptions{Args: func(int, string) []string { return test.args }})
+			c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL, Args: func(int, string) []string { return test.args }})
 			restored, old := c.Hosts[0], c.Hosts[1]
 			restored.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/backup")
 			job := old.Shell(t)

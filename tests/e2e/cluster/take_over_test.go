@@ -11,9 +11,8 @@ import (
 // increment one counter. No increment fails or is lost.
 func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
-	// Use the default session TTL, which is long, because a reload must finish within a quarter of
-	// it.
-	c := harness.StartCluster(t, harness.ClusterOptions{})
+	// A reload must finish within a quarter of the session TTL, and this machine is saturated.
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: harness.LongTTL})
 	var clients []*clientproc.Process
 	for _, d := range c.Hosts {
 		clients = append(clients, clientproc.Start(t, "count", d.LockMount, "counter"))

@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 func TestRevokedHolderIsDeadBeforeTheNextGrant(t *testing.T) {
+	fixture.NeedRoot(t) // for the guard to lock its memory
 	t.Parallel()
 	_, sh := startHost(t, withArgs())
 	sh.MustRun(`flock $M/plain true; test -z "$(fact guard-pid)"`)

@@ -23,6 +23,7 @@ const scriptTime = 10 * time.Minute
 
 // TestScripts runs each script in testdata in its own namespaces, after sourcing machines.bash.
 func TestScripts(t *testing.T) {
+	fixture.NeedRoot(t) // the machines have several users
 	harness.NeedMounts(t)
 	fixture.NeedPrograms(t, "ip")
 	scripts, err := filepath.Glob("testdata/*.sh")

@@ -20,6 +20,7 @@ import (
 // report success to two hosts that rename the same file (see TestOnlyOneHostClaimsAJob). The test
 // blocks the LOOKUP by pausing the daemon, and then calls process.IsInRename itself.
 func TestEveryKindOfRenameIsRecognized(t *testing.T) {
+	fixture.NeedRoot(t) // only root can inspect io_uring's threads
 	t.Parallel()
 	harness.NeedMounts(t)
 	d := harness.Start(t, "posix")

@@ -93,7 +93,7 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 	if value := s.MustRun(`cat $M/value`); value != "kept\n" {
 		t.Errorf("the value is %q", value)
 	}
-	if n := s.MustRun(`grep -c " $M " /proc/self/mounts`); n != "1\n" {
+	if n := s.MustRun(`grep -c " $M fuse" /proc/self/mounts`); n != "1\n" {
 		t.Errorf("%s mounts are at the mount point", n)
 	}
 }

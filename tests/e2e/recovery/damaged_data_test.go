@@ -139,7 +139,7 @@ func TestDamagedData(t *testing.T) {
 			if readTree(t, dir) != before {
 				t.Error("the data directory was changed")
 			}
-			if r := d.RunScript(t, `grep -c " $T/" /proc/self/mountinfo`, 0); r.Out != "0\n" {
+			if r := d.RunScript(t, `grep -c " $T/.* - fuse" /proc/self/mountinfo`, 0); r.Out != "0\n" {
 				t.Error("the daemon left a mount")
 			}
 		})

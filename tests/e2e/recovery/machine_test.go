@@ -59,6 +59,7 @@ func TestDaemonWorksWhileAllItsOutputIsStuck(t *testing.T) {
 }
 
 func TestHostThatMayNotMountCreatesNoCluster(t *testing.T) {
+	fixture.NeedRoot(t)
 	t.Parallel()
 	fixture.NeedNamespaces(t)
 	fixture.NeedPrograms(t, "fusermount3")

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -40,6 +41,7 @@ func prepareApart(t *testing.T) *harness.Daemon {
 // TestTakeOverInAnotherMountNamespace checks that a held lock and a waiting request both survive
 // two reloads, each of which starts the new daemon in a different mount namespace.
 func TestTakeOverInAnotherMountNamespace(t *testing.T) {
+	fixture.NeedRoot(t) // other users get a tmpfs under the mount
 	d := prepareApart(t)
 	d.Start()
 	holder, waiter := d.Shell(t), d.Shell(t)
@@ -73,6 +75,7 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 // TestTakeOverWithoutTheMountIsRefused starts a new daemon in a namespace where the mounts are not
 // visible. The reload is refused, and the running daemon keeps serving.
 func TestTakeOverWithoutTheMountIsRefused(t *testing.T) {
+	fixture.NeedRoot(t) // other users get a tmpfs under the mount
 	d := prepareApart(t)
 	d.Start()
 	s := d.Shell(t)

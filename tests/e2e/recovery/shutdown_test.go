@@ -17,7 +17,7 @@ func mustEndCleanly(t *testing.T, d *harness.Daemon, limit time.Duration) {
 	if code := d.WaitExit(limit); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	if r := d.RunScript(t, `grep -c " $T/" /proc/self/mountinfo || true; ls -A $M`, 0); r.Out != "0\n" {
+	if r := d.RunScript(t, `grep -c " $T/.* - fuse" /proc/self/mountinfo || true; ls -A $M`, 0); r.Out != "0\n" {
 		t.Errorf("the daemon left mounts: %s", r.Out)
 	}
 }

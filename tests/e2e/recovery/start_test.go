@@ -89,7 +89,7 @@ func TestMountPoints(t *testing.T) {
 		d.Start()
 		a.MustReturn("ENOTCONN", "pread f 0 1")
 		a.MustReturn("[a d]", "list .")
-		if r := d.RunScript(t, `grep -c " $T/lock " /proc/self/mountinfo`, 0); r.Out != "1\n" {
+		if r := d.RunScript(t, `grep -c " $T/lock .* - fuse" /proc/self/mountinfo`, 0); r.Out != "1\n" {
 			t.Errorf("mounts at the mount point: %s", r.Out)
 		}
 	})

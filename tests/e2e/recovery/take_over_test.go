@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/tests/support/clientproc"
 	"github.com/lockfs/lockfs/tests/support/effort"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -57,6 +58,7 @@ func TestTakeOver(t *testing.T) {
 // TestBindMountOnTheMountPoint bind-mounts a mount over itself, as container runtimes do. Inotify
 // events and reloads keep working, and the daemon leaves no dead mount behind.
 func TestBindMountOnTheMountPoint(t *testing.T) {
+	fixture.NeedRoot(t) // other users get a tmpfs under the mount
 	d := harness.Start(t, "lock", "posix")
 	watcher, other := d.Shell(t), d.Shell(t)
 	other.MustRun(`mount --bind $M $M`)
