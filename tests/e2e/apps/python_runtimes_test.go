@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -63,6 +64,7 @@ func TestPythonLocksThroughAReadOnlyBindMount(t *testing.T) {
 }
 
 func TestPythonLocksAfterAChangeOfUser(t *testing.T) {
+	fixture.NeedRoot(t)
 	t.Parallel()
 	needPrograms(t, "python3")
 	runPythonScenario(t, harness.Start(t, "lock"), "python3", "change_user $M/orders")

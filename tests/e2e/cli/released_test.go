@@ -77,6 +77,7 @@ func TestReleasedManuals(t *testing.T) {
 }
 
 func TestReleasedExamples(t *testing.T) {
+	fixture.NeedRoot(t)
 	t.Parallel()
 	harness.NeedMounts(t)
 	fixture.NeedPrograms(t, "getfattr", "inotifywait", "perl")

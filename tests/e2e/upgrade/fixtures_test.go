@@ -205,6 +205,7 @@ func writeFixtures(t *testing.T) {
 // TestFixturesOpen opens the data that earlier releases wrote, and checks that the tree is
 // unchanged, also after the format level has been raised and the daemon has restarted.
 func TestFixturesOpen(t *testing.T) {
+	fixture.NeedRoot(t) // some files belong to another user
 	if *write {
 		t.Run("write", writeFixtures)
 	}

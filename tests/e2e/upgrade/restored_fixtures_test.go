@@ -75,6 +75,7 @@ func readStoredDigest(t *testing.T, d *harness.Daemon) string {
 // TestRestoredFixturesOpen checks that a cluster that was restored twice keeps its tree and its
 // rising tokens, whether it is started or restored a third time.
 func TestRestoredFixturesOpen(t *testing.T) {
+	fixture.NeedRoot(t) // some files belong to another user
 	if *write {
 		t.Run("write", func(t *testing.T) { writeRestoredFixture(t, released.Last) })
 	}
