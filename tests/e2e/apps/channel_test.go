@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -18,6 +19,7 @@ func channelCommand(t *testing.T, name string) string {
 }
 
 func TestChannel(t *testing.T) {
+	fixture.NeedRoot(t) // some cases change their user
 	t.Parallel()
 	for _, name := range []string{
 		"grants_what_aliases_would", "ends_with_its_process", "ends_with_its_thread", "stays_in_its_mounts",

@@ -27,6 +27,11 @@ var differences = []difference{
 		file:         "tests/e2e/cli/testdata/hold_directory.txtar",
 		replacements: map[string]string{"! exec setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.lockfs-hold-stamp -v x $M/revoked\nstderr 'not permitted'\n": ""},
 	},
+	{
+		test: "TestScripts/services", reason: "Go 1.26 escapes U+FFFD in JSON",
+		file:         "tests/e2e/cli/testdata/services.txtar",
+		replacements: map[string]string{`"since":"[^"]+"/…/g'`: `"since":"[^"]+"/…/g; s/\\ufffd/�/'`},
+	},
 	setEphemeral("TestScripts/key_names_checked", "cli/testdata/key_names_checked.txtar",
 		": <$M/kept/.lock@nl,ephemeral=0", "setfattr -n user.lockfs.ephemeral -v 0 $M/kept; : <$M/kept/.lock@nl,ephemeral=keys"),
 	setEphemeral("the tests of alias options", "apps/alias_options_test.go",
