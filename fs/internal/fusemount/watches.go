@@ -17,7 +17,8 @@ import (
 // The kernel ends a watch with IN_UNMOUNT only when the last reference to its file system is gone.
 // One working directory, or a copy of the mount in a container, delays that forever, and the watcher
 // would take the silence for a file that does not change. So we end such watches ourselves, through
-// a copy of the watcher's descriptor. That needs permission to trace the watcher.
+// a copy of the watcher's descriptor. That needs permission to trace the watcher. It sends IN_IGNORED,
+// which must be a watch's last event, because libraries then forget the watch.
 type Watches []watch
 
 type watch struct {
@@ -118,24 +119,14 @@ func (ws Watches) endInOneInstance() {
 	defer unix.Close(instance)
 
 	// Ask the copy, because the process may have reused its descriptor's number.
-	highest := 0
-	var removed []int
 	wanted := make(map[int]uint32, len(ws))
 	for _, w := range ws {
 		wanted[w.wd] = w.device
 	}
 	for _, w := range watchesOfInstance(os.Getpid(), instance) {
-		highest = max(highest, w.wd)
-		if w.device == 0 || wanted[w.wd] != w.device {
-			continue
+		if w.device != 0 && wanted[w.wd] == w.device {
+			_, _ = unix.InotifyRmWatch(instance, uint32(w.wd)) // fails if the watch has just ended
 		}
-		if _, err := unix.InotifyRmWatch(instance, uint32(w.wd)); err == nil { // sends IN_IGNORED
-			removed = append(removed, w.wd)
-		}
-	}
-	if len(removed) > 0 {
-		sendUnmountEvent(instance, slices.Min(removed))
-		_ = setNextWatch(instance, highest+1)
 	}
 }
 
@@ -146,36 +137,4 @@ func copyDescriptor(pid, fd int) (int, error) {
 	}
 	defer unix.Close(process)
 	return unix.PidfdGetfd(process, fd, 0)
-}
-
-// sendUnmountEvent sends IN_ATTRIB and IN_UNMOUNT for a watch that has been removed. inotifywait(1)
-// never reports IN_IGNORED, and by default not even IN_UNMOUNT. It puts a watch with the same number
-// on a tmpfs that is attached nowhere, and drops that. It does nothing without CAP_SYS_ADMIN.
-func sendUnmountEvent(instance, wd int) {
-	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		return
-	}
-	defer unix.Close(config)
-	if unix.FsconfigCreate(config) != nil {
-		return
-	}
-	root, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, 0)
-	if err != nil {
-		return
-	}
-	defer unix.Close(root)
-	if setNextWatch(instance, wd) != nil {
-		return
-	}
-	path := fmt.Sprintf("/proc/self/fd/%d", root)
-	if _, err := unix.InotifyAddWatch(instance, path, unix.IN_ATTRIB); err == nil {
-		_ = unix.Chmod(path, 0o700) // only the event matters
-	}
-}
-
-// setNextWatch is INOTIFY_IOC_SETNEXTWD, which sets where the search for a free watch number starts.
-func setNextWatch(instance, wd int) error {
-	const request = 0x40044900
-	return unix.IoctlSetInt(instance, request, wd)
 }

@@ -187,7 +187,17 @@ func TestToolsNextToAWriter(t *testing.T) {
 func TestWatcherHearsThatABusyMountIsGone(t *testing.T) {
 	fixture.NeedRoot(t)
 	t.Parallel()
-	fixture.NeedPrograms(t, "inotifywait")
+	fixture.NeedPrograms(t, "python3")
+	// The watcher prints its events once $T/done exists.
+	const watcher = `python3 -c 'import ctypes, os, select, struct, sys, time
+libc = ctypes.CDLL(None)
+fd = libc.inotify_init()
+assert libc.inotify_add_watch(fd, b"f", 4) > 0 # IN_ATTRIB
+print("established", flush=True)
+select.select([fd], [], [])
+print("woken", flush=True)
+while not os.path.exists(sys.argv[1]): time.sleep(0.01)
+print(*(hex(event[1]) for event in struct.iter_unpack("iIII", os.read(fd, 4096))))' $T/done`
 	for name, stop := range map[string]func(*harness.Daemon){
 		"stop": func(d *harness.Daemon) {
 			d.Terminate()
@@ -202,10 +212,13 @@ func TestWatcherHearsThatABusyMountIsGone(t *testing.T) {
 			t.Parallel()
 			d := harness.Start(t, "lock")
 			sh := d.Shell(t)
-			sh.MustRun("cd $M; echo 1 >f; inotifywait -m -e attrib,unmount $M/f &>$T/said &")
+			sh.MustRun("cd $M; echo 1 >f; " + watcher + " &>$T/said &")
 			sh.WaitUntil("grep -q established $T/said")
 			stop(d)
-			sh.WaitUntil("grep -q ATTRIB $T/said && grep -q UNMOUNT $T/said")
+			sh.WaitUntil("grep -q woken $T/said")
+			if got := sh.MustRun("touch $T/done; wait $!; tail -n 1 $T/said"); got != "0x8000\n" {
+				t.Errorf("events = %q, want only IN_IGNORED", got)
+			}
 		})
 	}
 }
