@@ -53,11 +53,17 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	})
 	if errno != 0 {
 		buffer.Fail(errno)
-	} else {
-		buffer.NoteCommit()
+		h.settleBuffer()
+		return done, errno
 	}
-	h.settleBuffer()
-	return done, errno
+
+	buffer.NoteCommit()
+	if marked := h.settleBuffer(); marked != nil { // a helper was killed
+		h.mu.Unlock()
+		awaitMark(c, marked)
+		h.mu.Lock()
+	}
+	return done, 0
 }
 
 // startCommit keeps other writes and commits out until the returned function is called. The caller

@@ -1,20 +1,19 @@
 package fs
 
 import (
-	"syscall"
-
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A redirection is a descriptor that exists to receive one value, as in `generate >FILE`. Many
-// processes may write parts of that value, and each of them closes its copy. The value is therefore
-// committed at the last close, and discarded if any of them is killed.
+// A redirection is a descriptor that exists to receive one value, as in `generate >FILE`. The value is
+// committed when the command ends, and discarded if that is killed; process.Redirection says which
+// process that is. Others that share the descriptor neither delay nor discard the value. What they
+// write afterward is committed as on any other descriptor.
 //
-// That commit happens during FLUSH, so that close(2) waits for it and returns its result. If the
-// last close is not recognized, RELEASE commits instead.
+// The commit happens during FLUSH, so that the close or the exit waits for it. If the command's end is
+// not recognized, RELEASE commits instead.
 
 // isRedirection reports whether h is a plain write-only open, or one of name@pw,held, and can still
 // commit. The caller must hold mu.
@@ -34,36 +33,54 @@ func (h *handle) isRedirection() bool {
 // isBorrower reports whether h was opened as name@pw,held. The caller must hold mu.
 func (h *handle) isBorrower() bool { return h.work != nil && h.work.borrowed != nil }
 
-// findRemaining tells who still has a redirection that the caller is closing. For other handles, the
-// result is process.UnknownRemain. The caller must hold mu, which is released during the search.
-func (h *handle) findRemaining(c *lockd.Call) process.Remaining {
-	if !h.isRedirection() {
-		return process.UnknownRemain
+// outcomeOfClose tells what a FLUSH means for a redirection. For other handles, the result is
+// process.NoCommand. The caller must hold mu, which is released while processes are inspected.
+func (h *handle) outcomeOfClose(c *lockd.Call, owner uint64, exit process.Exit) process.CloseOutcome {
+	if !h.isRedirection() || (h.work != nil && h.work.redirection.IsOver()) {
+		return process.NoCommand
 	}
-	_, isPending := h.work.uncommittedValue()
-	if !isPending && (c.PID == h.lock.Opener || process.Tgid(c.PID) == h.holderPID) {
-		return process.UnknownRemain // a descriptor that is only a lock does not pay for a search
+	output, isPending := h.work.uncommittedValue()
+	isOnlyLock := !isPending && (h.work == nil || h.work.redirection.IsUnused())
+	if isOnlyLock && !exit.IsKilled && h.isThreadOfOpener(c.PID) {
+		if exit.IsExiting {
+			h.ensureWork().redirection.End()
+		}
+		return process.NoCommand
 	}
 
-	closes := &h.ensureWork().closes
+	w := h.ensureWork()
+	w.redirection.Begin()
+	closing := process.Close{Thread: c.PID, Exit: exit, HasWritten: w.writeBuffer.HasWriter(owner), OutputLength: len(output)}
 	d := process.Descriptor{Opener: h.holderPID, File: h.lock.File, Opened: h.lock.Opened}
 	h.mu.Unlock()
 	defer h.mu.Lock()
 	c.ParkOnce()
-	return closes.NoteClose(c.PID, d)
+	return w.redirection.NoteClose(closing, d)
 }
 
-// noteClose reports a living process's close to the write buffer, and returns whether it commits.
-// The caller must hold mu.
-func (h *handle) noteClose(c *lockd.Call, owner uint64, remaining process.Remaining) (commits bool) {
+// noteRedirectedWrite must precede a buffered write. The caller must hold mu.
+func (h *handle) noteRedirectedWrite(thread uint32) {
+	if h.isRedirection() && h.isThreadOfOpener(thread) {
+		h.ensureWork().redirection.NoteWriteOfOpener()
+	}
+}
+
+// isThreadOfOpener is for a handle with a write lock. The caller must hold mu.
+func (h *handle) isThreadOfOpener(thread uint32) bool {
+	return thread == h.lock.Opener || process.Tgid(thread) == h.holderPID
+}
+
+// noteClose reports to the write buffer a close that is no kill, and returns whether it commits. The
+// caller must hold mu.
+func (h *handle) noteClose(c *lockd.Call, owner uint64, outcome process.CloseOutcome) (commits bool) {
 	buffer := &h.work.writeBuffer
-	switch remaining {
-	case process.NobodyRemains:
-		return buffer.Close(owner, true) || buffer.IsPending()
-	case process.CloserRemains:
+	switch outcome {
+	case process.CommandEnds:
+		return buffer.EndCommand(owner)
+	case process.CloserStays:
 		buffer.Close(owner, false)
 		return false
-	case process.OthersRemain:
+	case process.OtherLeaves:
 		buffer.Leave(owner)
 		return false
 	}
@@ -75,16 +92,19 @@ func (h *handle) noteClose(c *lockd.Call, owner uint64, remaining process.Remain
 	return buffer.Close(owner, isHolderExiting || isDoomed)
 }
 
-// discardRedirection drops the value of a redirection if a signal kills any process that has it, even
-// one that has written nothing yet. SIGPIPE is how the commands of a pipeline normally end. The caller
-// must hold mu.
-func (h *handle) discardRedirection(signal syscall.Signal) {
-	if signal == syscall.SIGPIPE || !h.isRedirection() {
+// noteKill reports a kill to the write buffer. The caller must hold mu.
+func (h *handle) noteKill(owner uint64, isHolderKilled bool, outcome process.CloseOutcome) {
+	buffer := &h.ensureWork().writeBuffer
+	switch outcome {
+	case process.OtherLeaves:
+		buffer.KillHelper(owner)
 		return
+	case process.CommandIsKilled:
+		buffer.Abandon()
+		h.work.redirection.End()
+		if h.flags&openedEmpty != 0 && hasNeverHadValue(h.currentNode()) {
+			buffer.RefuseRest() // O_TRUNC has left nothing pending
+		}
 	}
-	buffer := &h.work.writeBuffer
-	buffer.Abandon()
-	if h.flags&openedEmpty != 0 && hasNeverHadValue(h.currentNode()) {
-		buffer.RefuseRest() // O_TRUNC has left nothing pending
-	}
+	buffer.Kill(owner, isHolderKilled)
 }

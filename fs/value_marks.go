@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // This file carries out what a write buffer has decided; see package writebuffer.
@@ -60,15 +61,24 @@ func awaitMark(c *lockd.Call, marked <-chan struct{}) {
 }
 
 // markValueInvalid marks the value invalid, provided that h holds or borrows a write lock.
-func (h *handle) markValueInvalid(c *lockd.Call) {
-	var marked <-chan struct{}
+func (h *handle) markValueInvalid(c *lockd.Call) { awaitMark(c, h.startMarkUnderLock()) }
+
+// startMarkUnderLock is like startMark, but returns nil unless h holds or borrows a write lock.
+func (h *handle) startMarkUnderLock() <-chan struct{} {
 	h.mu.Lock()
-	if h.hasWriteLock() {
-		lock, _ := h.writeLock()
-		marked = h.startMark(lock)
+	defer h.mu.Unlock()
+	if !h.hasWriteLock() {
+		return nil
 	}
-	h.mu.Unlock()
-	awaitMark(c, marked)
+	lock, _ := h.writeLock()
+	return h.startMark(lock)
+}
+
+// awaitMarkOfExit is like awaitMark, but waits only for a process's first few marks.
+func (f *FS) awaitMarkOfExit(c *lockd.Call, marked <-chan struct{}) {
+	if marked != nil && f.markCounts.add(process.Tgid(c.PID)) <= maxAwaitedMarks {
+		awaitMark(c, marked)
+	}
 }
 
 // maxAwaitedMarks is how many of its marks a killed process waits for.

@@ -114,6 +114,7 @@ func (h *handle) editBuffer(in *fuse.InHeader, cancel <-chan struct{}, writer wr
 		}
 		return h.chargeWork()
 	}
+	h.noteRedirectedWrite(in.Pid)
 	edit := writebuffer.Edit{Writer: writer, Current: versionOf(n), Limit: h.writeLimit(), Admit: admit}
 	errno := change(&h.ensureWork().writeBuffer, edit)
 	h.settleBuffer()

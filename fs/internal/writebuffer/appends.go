@@ -28,12 +28,11 @@ type Refusal struct {
 // hasAppendsOfOthers reports whether the buffer has only appends, and some of them would remain
 // without those of the given process.
 func (b *Buffer) hasAppendsOfOthers(owner uint64) bool {
-	isOther := func(writer uint64) bool { return writer != owner }
-	return b.state == Dirty && b.canSeparateAppends() && slices.ContainsFunc(b.writers, isOther)
+	return b.hasWritesOfOthers(owner) && b.canSeparateAppends()
 }
 
 func (b *Buffer) dropAppender(owner uint64) {
-	b.isMarkDue = b.isMarkDue || b.hasWriter(owner)
+	b.isMarkDue = b.isMarkDue || b.HasWriter(owner)
 	b.dropAppendsOf(owner)
 	b.removeWriter(owner)
 }

@@ -6,6 +6,7 @@
 //     the descriptor's offset and truncation no longer match any value, so the buffer refuses
 //     further writes until the program starts a new value. Appends need neither; see appends.go.
 //   - A write that was accepted is committed, or the value is marked invalid. See [Buffer.TakeMark].
+//     If a killed helper has left its bytes among those of others, both happen; see helpers.go.
 //
 // These are the main transitions:
 //
@@ -54,6 +55,7 @@ type Buffer struct {
 	// mayAppend is set in states Failed and Discarded if nothing but appends was dropped.
 	mayAppend bool
 	refusals  []Refusal // see refuseAppender
+	leftovers []uint64  // see EndCommand
 
 	isMarkDue bool
 }
@@ -146,6 +148,8 @@ func (b *Buffer) Rewrite(e Edit, p []byte) syscall.Errno {
 	_ = b.takeRefusal(e.Writer.Owner)
 	return b.edit(e, func() bool {
 		b.onlyAppends = false
+		b.hasKilledWriter = false
+		b.leftovers = nil
 		b.data = nil
 		return b.writeAt(p, 0, e.Limit.Size)
 	})
@@ -258,7 +262,7 @@ func (b *Buffer) RefuseRest() {
 // commit still counts.
 func (b *Buffer) NoteCommit() {
 	if b.IsPending() {
-		*b = Buffer{refusals: b.refusals}
+		*b = Buffer{refusals: b.refusals, leftovers: b.leftovers, isMarkDue: b.hasKilledWriter}
 	}
 }
 
@@ -270,7 +274,7 @@ func (b *Buffer) NoteReplacement() { *b = Buffer{} }
 // no failure, but later writes cannot continue the ones that it has replaced.
 func (b *Buffer) Supersede() {
 	if b.IsPending() {
-		*b = Buffer{state: Discarded, mayAppend: b.onlyAppends, refusals: b.refusals}
+		*b = Buffer{state: Discarded, mayAppend: b.onlyAppends, refusals: b.refusals, leftovers: b.leftovers}
 	}
 }
 
@@ -288,12 +292,13 @@ func (b *Buffer) CancelTruncation() {
 // A truncation alone waits for the last close, because a shell closes a duplicate before its command
 // writes. Pass isLastChance if the lock may be gone by then.
 func (b *Buffer) Close(owner uint64, isLastChance bool) (commits bool) {
+	b.takeLeftover(owner)
 	if b.IsOnlyTruncated() {
 		b.state = Truncated
 		return isLastChance
 	}
 	haveWritersLeft := len(b.writers) == 0
-	return b.state == Dirty && (b.hasWriter(owner) || haveWritersLeft)
+	return b.state == Dirty && (b.HasWriter(owner) || haveWritersLeft)
 }
 
 // Leave takes the place of Close if a process closes its last descriptor, and leaves the commit to
@@ -310,7 +315,7 @@ func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
 	if errno := b.takeRefusal(owner); errno != 0 {
 		return errno
 	}
-	if b.IsPending() || !b.hasWriter(owner) {
+	if b.IsPending() || !b.HasWriter(owner) {
 		return 0
 	}
 	errno := b.failure
@@ -324,10 +329,15 @@ func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
 // holder marks the value even if nothing is pending, because the holder's work is unfinished.
 func (b *Buffer) Kill(owner uint64, isHolder bool) {
 	_ = b.takeRefusal(owner)
+	if b.takeLeftover(owner) {
+		b.isMarkDue = true
+	}
 	switch {
 	case !isHolder && b.hasAppendsOfOthers(owner):
 		b.dropAppender(owner)
-	case isHolder || b.hasWriter(owner):
+	case !isHolder && b.hasWritesOfOthers(owner):
+		b.KillHelper(owner)
+	case isHolder || b.HasWriter(owner):
 		b.Abandon()
 		b.removeWriter(owner)
 		if b.state == Failed {
@@ -361,7 +371,7 @@ func (b *Buffer) removeWriter(owner uint64) {
 	b.hasMappedWrites = false
 }
 
-// hasWriter reports whether the given lock owner may have written to the buffer.
-func (b *Buffer) hasWriter(owner uint64) bool {
+// HasWriter reports whether the given lock owner may have written to the buffer.
+func (b *Buffer) HasWriter(owner uint64) bool {
 	return b.hasMappedWrites || slices.Contains(b.writers, owner)
 }

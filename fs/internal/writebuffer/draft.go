@@ -28,6 +28,8 @@ type draft struct {
 	isBeforeLock bool
 	onlyAppends  bool  // data is the base, followed by writes with O_APPEND
 	runs         []Run // who made those writes
+
+	hasKilledWriter bool // see KillHelper
 }
 
 // Memory returns the number of bytes allocated for the new value.

@@ -21,6 +21,9 @@ type Handover struct {
 	Runs        []Run
 	MayAppend   bool
 	Refusals    []Refusal
+
+	HasKilledWriter bool
+	Leftovers       []uint64
 }
 
 // Export returns the buffer's state for a reload.
@@ -30,6 +33,7 @@ func (b *Buffer) Export() *Handover {
 		Base: b.baseGeneration, BaseLength: b.baseLength, BeforeLock: b.isBeforeLock,
 		Data: b.data, OnlyAppends: b.onlyAppends, Writers: b.writers, UnknownWriter: b.hasMappedWrites,
 		Runs: b.runs, MayAppend: b.mayAppend, Refusals: b.refusals,
+		HasKilledWriter: b.hasKilledWriter, Leftovers: b.leftovers,
 	}
 	if b.mtime != nil {
 		x.HasTime, x.Time = true, *b.mtime
@@ -42,8 +46,9 @@ func Import(x *Handover) Buffer {
 	b := Buffer{
 		state: State(x.ExactState), failure: syscall.Errno(x.Errno),
 		writers: x.Writers, hasMappedWrites: x.UnknownWriter, mayAppend: x.MayAppend, refusals: x.Refusals,
+		leftovers: x.Leftovers,
 		draft: draft{
-			data: x.Data, onlyAppends: x.OnlyAppends, runs: x.Runs,
+			data: x.Data, onlyAppends: x.OnlyAppends, runs: x.Runs, hasKilledWriter: x.HasKilledWriter,
 			baseGeneration: x.Base, baseLength: x.BaseLength, isBeforeLock: x.BeforeLock,
 		},
 	}

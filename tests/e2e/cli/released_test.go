@@ -21,7 +21,13 @@ type correction struct {
 }
 
 // corrections applies to release 0.13. Empty it when you record the next one.
-var corrections []correction
+var corrections = []correction{
+	{
+		old:    `sh -c '{ echo KEEP_DAYS=3; sh -c "kill \$\$"; } > /locks/app.env'`,
+		new:    `sh -c '(set -e; echo KEEP_DAYS=3; sh -c "kill \$\$") > /locks/app.env'`,
+		reason: "A killed step does not discard the output of a function or a `{ …; }` group",
+	},
+}
 
 func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {
 	text, err := os.ReadFile("../../../cmd/manual/upgrading.md")

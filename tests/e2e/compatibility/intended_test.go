@@ -26,7 +26,17 @@ type intendedDifference struct {
 }
 
 // intendedDifferences applies to release 0.13. Empty it when you record the next one.
-var intendedDifferences []intendedDifference
+var intendedDifferences = []intendedDifference{
+	{
+		name:    "a killed helper discards nothing",
+		mounts:  lockMounts,
+		steps:   []traits{replacesByGroup | keepsTruncation, isKilled},
+		example: `{ echo new; sh -c 'kill $$'; } >f; cat f`,
+		want:    "new",
+	},
+}
+
+var lockMounts = []mount{{view: "lock"}, {view: "lock", isLinearizable: true}}
 
 func (d intendedDifference) explains(s setting, p program) bool {
 	if d.sparesGNU && s.tools.name == gnuTools().name {

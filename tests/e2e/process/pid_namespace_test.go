@@ -181,3 +181,22 @@ func TestRangeDeadlockInAnotherPIDNamespace(t *testing.T) {
 		t.Errorf("%q, want one deadlock and one grant", out)
 	}
 }
+
+// TestRedirectionInAnotherPIDNamespace checks that a command's output is stored although the daemon
+// cannot tell the command from its helpers.
+func TestRedirectionInAnotherPIDNamespace(t *testing.T) {
+	t.Parallel()
+	_, shell := startInNamespaces(t, []string{"lock"})
+	s := shell()
+	s.MustRun(`cd $M; mkfifo $T/started
+		echo 'env echo a; sh -c "echo >$1; exec sleep 600" & read -r _ <$1; echo b; kill $!; wait' >$T/generate`)
+	for _, command := range []string{
+		`sh $T/generate $T/started >f`,
+		`dash -c 'sh $0/generate $0/started >f; true' $T`,
+		`{ echo a; env echo b; } >f`,
+	} {
+		if got := s.MustRun("echo old >f; " + command + "; cat f"); got != "a\nb\n" {
+			t.Errorf("value after %s = %q, want %q", command, got, "a\nb\n")
+		}
+	}
+}

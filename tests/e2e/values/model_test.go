@@ -48,8 +48,10 @@ type openFile struct {
 	lastRead   readWindow
 
 	// isRedirection is set for a plain write-only open that was never flocked, and for NAME@pw,held,
-	// unless they append. Only the last close commits, and any killed process discards the draft.
+	// unless they append. Only the opener's last close commits, and only its death discards the draft.
+	// Either ends the redirection.
 	isRedirection bool
+	leftovers     []int // the others who had written by then, until their next close
 }
 
 // draft is a value that a writer is putting together.
@@ -59,6 +61,23 @@ type draft struct {
 	onlyAppends bool
 	writers     []int    // empty if there was only O_TRUNC
 	appends     []string // if onlyAppends, what each entry of writers has appended
+
+	hasKilledWriter bool
+}
+
+// formerWriter stands in draft.writers for a process that has no descriptor anymore.
+const formerWriter = -1
+
+func (d *draft) forgetWriter(pid int) {
+	for i, writer := range d.writers {
+		if writer == pid {
+			d.writers[i] = formerWriter
+		}
+	}
+}
+
+func (d *draft) writersExcept(pid int) []int {
+	return slices.DeleteFunc(slices.Clone(d.writers), func(writer int) bool { return writer == pid || writer == formerWriter })
 }
 
 // readWindow is the part of a version that a reader got last.
@@ -128,6 +147,10 @@ func (f *openFile) startOver() {
 	f.hasGap = false
 	f.untold = nil
 	f.isRefusing = false
+	f.leftovers = nil
+	if f.draft != nil {
+		f.draft.hasKilledWriter = false
+	}
 }
 
 // tellOfGap is called when d's process closes it, or is killed.
@@ -239,7 +262,8 @@ func (m *model) commit(f *openFile) bool {
 		m.discard(f)
 		return false
 	}
-	m.isValid = true
+	m.isValid = !f.draft.hasKilledWriter
+	f.hasFailed = f.hasFailed || f.draft.hasKilledWriter
 	f.draft = nil
 
 	if f.lender != nil && f.lender.draft != nil {
@@ -283,13 +307,38 @@ func (m *model) remove(d descriptor) (wasLast bool) {
 
 // close returns false if the caller must learn that its commit has failed.
 func (m *model) close(d descriptor) bool {
-	isCommitted := d.isRedirection || !d.hasWritten() || m.commit(d.openFile)
+	wasLast := m.remove(d)
+	d.leftovers = slices.DeleteFunc(d.leftovers, func(pid int) bool { return pid == d.pid })
+	hasCopy := slices.ContainsFunc(m.descriptorsOf(d.pid), func(other descriptor) bool { return other.openFile == d.openFile })
+
+	isCommitted := true
+	switch {
+	case !d.isRedirection:
+		isCommitted = !d.hasWritten() || m.commit(d.openFile)
+	case hasCopy:
+	case d.pid == d.opener:
+		isCommitted = m.endRedirection(d.openFile)
+	case d.draft != nil:
+		d.draft.forgetWriter(d.pid)
+	}
 	d.tellOfGap()
-	if m.remove(d) {
-		isCommitted = (m.commit(d.openFile) || !d.isRedirection) && isCommitted
+	if wasLast {
+		m.commit(d.openFile)
 		m.setLock(d.openFile, lost)
 	}
 	return isCommitted
+}
+
+func (m *model) endRedirection(f *openFile) (isCommitted bool) {
+	f.isRedirection = false
+	if f.draft != nil {
+		f.leftovers = f.draft.writersExcept(f.opener)
+	}
+	return m.commit(f)
+}
+
+func (m *model) isShared(d descriptor) bool {
+	return slices.ContainsFunc(m.descriptors, func(other descriptor) bool { return other.openFile == d.openFile && other.pid != d.pid })
 }
 
 // hasFormerWriters reports whether some open file that could write has no write lock. The daemon may
@@ -305,8 +354,7 @@ func (m *model) descriptorsOf(pid int) []descriptor {
 
 func (m *model) commitsAtExit(d descriptor) bool {
 	if d.isRedirection {
-		isShared := func(other descriptor) bool { return other.openFile == d.openFile && other.pid != d.pid }
-		return !slices.ContainsFunc(m.descriptors, isShared)
+		return d.pid == d.opener
 	}
 	if d.draft != nil && len(d.draft.writers) == 0 {
 		return d.lender != nil && d.pid == d.opener
@@ -319,8 +367,7 @@ func (m *model) commitsAtExit(d descriptor) bool {
 func (m *model) isExitOrdered(pid int) bool {
 	for _, d := range m.descriptorsOf(pid) {
 		if d.lender != nil && d.draft != nil {
-			isOnTime := !d.isRedirection || !m.hasFormerWriters()
-			return m.commitsAtExit(d) && isOnTime && d.lender.draft == nil
+			return m.commitsAtExit(d) && d.lender.draft == nil
 		}
 	}
 	return true
@@ -328,7 +375,11 @@ func (m *model) isExitOrdered(pid int) bool {
 
 func (m *model) exit(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
-		if m.commitsAtExit(d) {
+		switch {
+		case !m.commitsAtExit(d):
+		case d.isRedirection:
+			m.endRedirection(d.openFile)
+		default:
 			m.commit(d.openFile)
 		}
 	}
@@ -366,13 +417,35 @@ func (m *model) isLastHeir(pid int) bool {
 	return !slices.ContainsFunc(m.descriptors, func(d descriptor) bool { return d.openFile == f && d.pid != pid })
 }
 
+// isHelper reports whether d's process has written a part of a value that is not its own.
+func (d descriptor) isHelper() bool {
+	if d.pid == d.opener || !d.hasWritten() {
+		return false
+	}
+	return d.isRedirection || (!d.draft.onlyAppends && len(d.draft.writersExcept(d.pid)) > 0)
+}
+
+func (m *model) killWriter(d descriptor) {
+	isMarked := slices.Contains(d.leftovers, d.pid)
+	switch {
+	case d.isHelper():
+		d.draft.hasKilledWriter = true
+		d.draft.forgetWriter(d.pid)
+	case d.pid == d.opener || d.hasWritten():
+		m.discardWritesOf(d)
+		d.isRedirection = false
+		isMarked = true
+	}
+	if isMarked {
+		d.hasFailed = true
+		m.isValid = false
+	}
+}
+
 func (m *model) kill(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
-		sharesDraft := d.hasWritten() || (d.isRedirection && d.draft != nil)
-		if d.lock == exclusive && (d.pid == d.opener || sharesDraft) {
-			m.discardWritesOf(d)
-			d.hasFailed = true
-			m.isValid = false
+		if d.lock == exclusive {
+			m.killWriter(d)
 		}
 		d.tellOfGap()
 		d.isRefusing = d.isRefusing && d.pid != d.opener

@@ -23,9 +23,8 @@ var redirections = map[string]string{
 	"bash":    `bash -c 'sh $TMP/generate >f; true'`,
 	"dash":    `dash -c 'sh $TMP/generate >f; true'`,
 	"BusyBox": `busybox sh -c 'busybox sh $TMP/generate >f; true'`,
-	"group":   `dash -c '{ env true; sh $TMP/generate; env true; } >f 2>&1'`,
+	"group":   `dash -c '{ env true; sh $TMP/generate; } >f'`,
 	"held":    `flock f dash -c 'sh $TMP/generate >f@pw,held; true'`,
-	"orphan":  `bash -c '(sh $TMP/generate &) >f'`,
 	"Python": `python3 -c 'import os, subprocess
 with open("f", "w") as file: subprocess.run(["sh", os.environ["TMP"] + "/generate"], stdout=file)'`,
 	"Python that closes first": `python3 -c 'import os, subprocess
@@ -54,10 +53,29 @@ func TestWhatEndsARedirection(t *testing.T) {
 	const check = `; cat f; valid f`
 	runScripts(t, []script{
 		{"killed before its output", `dash -c 'sh -c "kill \$\$" >f; true'` + check, "old=value valid=0"},
-		{"killed command that has printed nothing",
-			`{ echo a; sh -c 'kill $$' || true; echo c; } >f || echo failed` + check, "failed old=value valid=0"},
-		{"killed command in a new file",
-			`{ sh -c 'kill $$' || true; echo c; } >g || echo failed; cat g`, "failed"},
+		{"killed helper that has printed nothing", `{ echo a; sh -c 'kill $$' || true; echo c; } >f` + check, "a c valid=1"},
+		{"killed helper in a new file", `{ sh -c 'kill $$' || true; echo c; } >g; cat g`, "c"},
+		{"killed helper that has printed", `{ echo a; sh -c 'echo b; kill $$' || true; } >f` + check, "a b valid=0"},
+		{"killed helper of an alias", `sh -c 'echo a; sh -c "echo b; kill \$\$" || true' >f@pw` + check, "a b valid=0"},
+		{"helper that is killed after the command", generatorSetUp +
+			`sh -c 'sh $TMP/generate & read -r pid <$TMP/paused; echo $pid >$TMP/pid' >f` + check +
+			`; kill $(<$TMP/pid); cat f@pr; valid f`, "a b valid=1 a b valid=0"},
+		{"helper that prints after the command", generatorSetUp +
+			`sh -c 'sh $TMP/generate & read -r _ <$TMP/paused' >f; cat f; resume; cat f@pr; valid f`, "a b a b c valid=1"},
+		{"status of a kill", `sh -c 'echo a; exit 130' >f || true` + check, "old=value valid=0"},
+		{"timeout", `timeout 600 sh -c 'echo a; kill -ALRM $PPID; exec sleep 600' >f || echo $?` + check, "124 old=value valid=0"},
+		{"killed command whose child prints later", generatorSetUp + `echo 'echo $$ >$TMP/paused; read -r _ <$TMP/resume; echo b' >$TMP/child
+			dash -c 'sh -c "sh $TMP/child & read -r _ <$TMP/paused; kill \$\$" >g; true'; resume; cat g@pr`, ""},
+		{"pool of workers", `for i in {1..10}; do python3 -c 'import multiprocessing as m, sys
+with m.Pool(3) as pool: print(sum(pool.map(abs, [-1, -int(sys.argv[1])])))' $i >f; test $(<f) = $((i + 1)); done; valid f`, "valid=1"},
+		{"fork server that outlives its program", `python3 -c 'import multiprocessing as m
+with m.get_context("forkserver").Pool(2) as pool: print(sum(pool.map(abs, [-1, -2])))' >f` + check, "3 valid=1"},
+		{"shell with many descriptors", `for i in {1..500}; do exec {spare}</dev/null; done
+			exec {fd}>f; echo a >&$fd; cat f; exec {fd}>&-` + check, "old=value a valid=1"},
+		{"server with many descriptors", `python3 -c 'import os
+spare = [os.dup(0) for _ in range(500)]
+with open("f", "w") as file: file.write("a\n")
+print(open("f").read())'`, "a"},
 		{"killed helper of an empty lock", `(sh -c 'kill $$' || true) 9>g; valid g`, "valid=1"},
 		{"killed helper after flock", `{ flock 1; echo a; sh -c 'kill $$' || true; echo b; } >f` + check, "a b valid=1"},
 		{"SIGPIPE", `{ env --default-signal=PIPE yes | head -n 1 || true; } >f 2>&1` + check, "y valid=1"},
@@ -107,14 +125,32 @@ if os.fork() == 0:
 func TestRedirectionLastsThroughAReload(t *testing.T) {
 	d := harness.Start(t, "lock")
 	s := d.Shell(t)
-	// After the reload, the shell that has opened the file is gone, and its two jobs are unrelated.
-	s.MustRun(`export TMP=$T; cd $M; echo old >f; mkfifo $TMP/first
-		` + generatorSetUp + `bash -c '{ sh $TMP/generate & read -r _ <$TMP/first & } >f'; halfway`)
+	// The daemon must remember that the opener has left the file to its child.
+	s.MustRun(`export TMP=$T; cd $M; echo old >f
+		` + generatorSetUp + redirections["Python that closes first"] + ` & halfway`)
 	d.TakeOver()
-	const endFirstJob = `echo >$TMP/first; `
-	if got := s.MustRun(endFirstJob + `cat f; resume; cat f@pr`); got != "old\na\nb\nc\n" {
-		t.Errorf("the values before and after the generator's end = %q, want the old and the new one", got)
+	if got := s.MustRun(`cat f; kill $generator; wait; cat f@pr`); got != "old\nold\n" {
+		t.Errorf("the values before and after the generator was killed = %q, want the old one twice", got)
 	}
+}
+
+func TestKilledCommandMarksTheValue(t *testing.T) {
+	const killed = ` sh -c 'kill -KILL $$' || echo $?; valid f`
+	runScripts(t, []script{
+		{"run", `$BIN run f --` + killed, "137 valid=0"},
+		{"run without the descriptor", `$BIN run -o f --` + killed, "137 valid=0"},
+		{"run through outages", `$BIN run --max-outage 1m f --` + killed, "137 valid=0"},
+		{"job", `$BIN run --once-per 1d job -- sh -c 'kill -KILL $$' || valid job; $BIN jobs job | grep -o failed`, "valid=0 failed"},
+		{"flock", `flock f` + killed, "137 valid=0"},
+		{"subshell", `(flock 9; sh -c 'kill -KILL $$'; exit $?) 9<f || valid f`, "valid=0"},
+		{"log keeps its lines", `sh -c 'echo a; exit 255' >>f || cat f; valid f`, "old=value a valid=0"},
+
+		{"error", `$BIN run f -- sh -c 'exit 127' || valid f`, "valid=1"},
+		{"reader", `$BIN run -s f --` + killed, "137 valid=1"},
+		{"posix view", `flock $POSIX/f` + killed, "137 valid=1"},
+		{"step that the holder survives", `flock f sh -c 'sh -c "kill -KILL \$\$"; true'; valid f`, "valid=1"},
+		{"unlocked before", `(flock 9; flock -u 9; exit 137) 9<f || valid f`, "valid=1"},
+	})
 }
 
 func TestWritesFailWithoutAQuorum(t *testing.T) {

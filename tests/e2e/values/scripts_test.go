@@ -38,8 +38,8 @@ func runScriptsOn(t *testing.T, d *harness.Daemon, scripts []script) {
 func TestWritesAreCommittedOrMarked(t *testing.T) {
 	runScripts(t, []script{
 		{"killed command in a group",
-			`{ echo a; sh -c 'echo b; kill $$' || true; echo c; } >f || echo failed; cat f; valid f`,
-			"failed old=value valid=0"},
+			`{ echo a; sh -c 'echo b; kill $$' || true; echo c; } >f; cat f; valid f`,
+			"a b c valid=0"},
 		{"killed command in a log",
 			`(exec >>f; echo a; sh -c 'echo b; kill $$' || true; echo c; env echo d); cat f; valid f; stat -c %s f`,
 			"old=value a c d valid=1 16"},
@@ -65,8 +65,8 @@ func TestWritesAreCommittedOrMarked(t *testing.T) {
 			`fails $BIN value 9 --set - 9>f < <(head -c 300k /dev/zero); cat f; valid f`,
 			"old=value valid=0"},
 		{"unlock after a killed child",
-			`{ echo a; sh -c 'echo b; kill $$' || true; flock -u 1; flock -n f true; } >f; cat f`,
-			"old=value"},
+			`{ echo a; sh -c 'echo b; kill $$' || true; flock -u 1; flock -n f true; } >f; cat f; valid f`,
+			"a b valid=0"},
 		{"removal after a failure",
 			`for i in {1..20}; do head -c 300k /dev/zero >g || rm g; done; ls`, "f"},
 		{"appends in both views",

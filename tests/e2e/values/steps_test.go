@@ -213,8 +213,8 @@ func (w *world) fork() {
 	}
 }
 
-// introduce closes a copy of a descriptor, so that the daemon learns who has it. It would find a real
-// child by itself.
+// introduce closes a copy of a descriptor. Otherwise, if the opener closed an unused one, the daemon
+// would take this process for the child that it has started.
 func (w *world) introduce(d descriptor) {
 	duplicate := descriptor{d.openFile, d.pid, w.newName()}
 	w.expect("dup", w.callOn(d, "dup", duplicate.name), "ok")
@@ -225,6 +225,7 @@ func (w *world) close() {
 	d := w.drawDescriptor(isAny)
 	mayReportEarlierFailure := d.hasGap
 	mayCommitLater := d.isRedirection && w.model.hasFormerWriters()
+	w.skipUnless(!mayCommitLater || !w.model.isShared(d))
 	result := w.callOn(d, "close")
 	isCommitted := w.model.close(d)
 	if !mayReportEarlierFailure && (isCommitted || !mayCommitLater) {
