@@ -218,6 +218,9 @@ type Change struct {
 	Event     Event
 	PID       uint32
 
+	IsExclusive bool // NodeCreated: the command had ExclusiveHint
+	IsOfUpdate  bool // ValueCommitted: the command was an Update
+
 	Index        uint64 // log index of the entry
 	Session      uint64
 	Seq          uint64

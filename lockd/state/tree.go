@@ -72,6 +72,10 @@ func (s *State) findEntry(parent uint64, name []byte, ino uint64) (*Node, Code) 
 // and every version of lockfs ignores the bits above 0o7777, so it needs no format level.
 const KeyHint = 1 << 31
 
+// ExclusiveHint is another such bit. It says that the file may have been created with O_EXCL, as
+// programs do for a temporary file, or for one that replaces a file that they have just removed.
+const ExclusiveHint = 1 << 30
+
 func (s *State) makeNode(op *statepb.Make, done *Change) {
 	done.Code = s.checkDirectory(op.Parent)
 	if done.Code != OK {
@@ -128,7 +132,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 
 	s.emit(Change{
 		Kind: NodeCreated, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir,
-		IsKey: op.Perm&KeyHint != 0, IsKeyFile: n.IsKeyFile(),
+		IsKey: op.Perm&KeyHint != 0, IsKeyFile: n.IsKeyFile(), IsExclusive: op.Perm&ExclusiveHint != 0,
 	})
 	if op.Lock && !isSymlink {
 		s.lockNewNode(n, done.Session)

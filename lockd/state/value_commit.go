@@ -57,10 +57,11 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 
 // A newValue is a value that is about to be stored.
 type newValue struct {
-	bytes     []byte
-	isInPlace bool // see Change.InPlace
-	isOfTerm  bool
-	member    *Member // any other value ends a membership
+	bytes      []byte
+	isInPlace  bool // see Change.InPlace
+	isOfTerm   bool
+	isOfUpdate bool
+	member     *Member // any other value ends a membership
 }
 
 // storeValue sets a node's value, advances its generation, and stores the node. n must be a copy
@@ -72,7 +73,10 @@ func (s *State) storeValue(n *Node, value newValue, session uint64) {
 	})
 	n.advanceCtime(s.commandTime)
 	s.setNode(n)
-	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session, InPlace: value.isInPlace})
+	s.emit(Change{
+		Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session,
+		InPlace: value.isInPlace, IsOfUpdate: value.isOfUpdate,
+	})
 }
 
 // valueAfter returns the value that results from a commit. When the whole value is replaced, the

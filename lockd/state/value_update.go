@@ -27,7 +27,7 @@ func (s *State) updateValues(op *statepb.Update, done *Change) {
 		}
 		n := *s.cur.Node(made.Ino)
 		n.Mtime, n.Invalid = s.commandTime, false
-		s.storeValue(&n, newValue{bytes: f.Value}, done.Session)
+		s.storeValue(&n, newValue{bytes: f.Value, isOfUpdate: true}, done.Session)
 	}
 }
 
