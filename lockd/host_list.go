@@ -220,6 +220,14 @@ func (h *Host) IsBlocking(l *Lock) bool {
 	return h.table.IsBlocking(&l.entry)
 }
 
+// IsAwaited reports whether a request on any host waits for l's own resource, rather than for a
+// directory above it.
+func (h *Host) IsAwaited(l *Lock) bool {
+	h.lockAndUpdateTime()
+	defer h.unlock()
+	return h.table.IsAwaited(&l.entry)
+}
+
 // lockInfo describes a local lock. base is the wall-clock time of boot, which is needed to convert
 // the table's timestamps.
 func (h *Host) lockInfo(t *table.Lock, base time.Time) LockInfo {

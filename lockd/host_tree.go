@@ -26,7 +26,13 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 //
 // A fenced node cannot be moved below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (Result, error) {
-	return h.nodeChanger.rename(c, op)
+	return h.nodeChanger.rename(c, op, nil)
+}
+
+// RenameHeld is like Rename, but the caller holds l on the source. If the file stays in its
+// directory, l does not prevent the rename, and remains the lock of that file.
+func (h *Host) RenameHeld(c *Call, op *statepb.Rename, l *Lock) (Result, error) {
+	return h.nodeChanger.rename(c, op, l)
 }
 
 // ChangeFence executes a command that sets or removes a node's state.XattrFence attribute. It

@@ -61,8 +61,11 @@ func (nc *nodeChanger) remove(c *Call, op *statepb.Remove) (Result, error) {
 	return res, err
 }
 
-func (nc *nodeChanger) rename(c *Call, op *statepb.Rename) (res Result, err error) {
+func (nc *nodeChanger) rename(c *Call, op *statepb.Rename, sourceLock *Lock) (res Result, err error) {
 	var r removalTargets
+	if op.Parent == op.NewParent {
+		r.sourceLock = sourceLock
+	}
 	v := nc.View()
 	from := v.Lookup(op.Parent, string(op.Name))
 	to := v.Lookup(op.NewParent, string(op.NewName))
@@ -124,7 +127,7 @@ func (nc *nodeChanger) hasLockAboveNL(ino uint64) bool {
 // that could conflict with those intents, so lockForMove try-locks dir and returns ErrBusy if that
 // fails. If there are no locks or requests to move, it just blocks new locks on ino.
 func (nc *nodeChanger) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
-	if unpin, err := nc.pin([]uint64{ino}); err == nil {
+	if unpin, err := nc.pin([]uint64{ino}, nil); err == nil {
 		return unpin, nil
 	}
 	l := new(Lock)
@@ -138,6 +141,8 @@ func (nc *nodeChanger) lockForMove(c *Call, ino, dir uint64) (unlock func(), err
 type removalTargets struct {
 	inos []uint64 // resources whose locks on other hosts are recalled
 	pins []uint64 // the subset that must not be locked on this host
+
+	sourceLock *Lock // if not nil, the one lock that a pinned file may have; see Host.RenameHeld
 
 	// mayGainFence is set for a rename into a fenced directory. New locks on the nodes in the pins
 	// field must then be blocked until the rename's outcome is known, even if the caller has given
@@ -170,7 +175,7 @@ func (nc *nodeChanger) proposeWithRecalls(c *Call, r removalTargets, command *st
 // is lost during that time.
 func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := nc.session.loadID()
-	unpin, err := nc.pin(r.pins)
+	unpin, err := nc.pin(r.pins, r.sourceLock)
 	if err != nil {
 		return Result{}, err
 	}
@@ -280,12 +285,13 @@ func (nc *nodeChanger) handleRecallResponse(c *state.Change, v *state.View) {
 }
 
 // pin prevents new local locks on the given resources until unpin is called. It returns ErrBusy if
-// any of them is held or awaited on this host.
-func (nc *nodeChanger) pin(inos []uint64) (unpin func(), err error) {
+// any of them is held or awaited on this host, except by the allowed lock, which may be nil.
+func (nc *nodeChanger) pin(inos []uint64, allowed *Lock) (unpin func(), err error) {
 	nc.mu.Lock()
 	defer nc.host.unlock()
 	for i, ino := range inos {
-		if !nc.table.Pin(ino) {
+		isPinned := allowed != nil && allowed.Ino() == ino && nc.table.PinHeld(&allowed.entry)
+		if !isPinned && !nc.table.Pin(ino) {
 			for _, done := range inos[:i] {
 				nc.table.Unpin(done)
 			}

@@ -189,6 +189,13 @@ func (t *Table) notifyMovedLocks(move state.Change) {
 	}
 }
 
+// IsAwaited reports whether a request, local or remote, waits for the resource of the held lock l
+// itself, rather than for a directory above it.
+func (t *Table) IsAwaited(l *Lock) bool {
+	r := l.resource
+	return r != nil && (r.hasPendingRequests() || t.firstWaitingFor[r.ino] != nil)
+}
+
 // IsBlocking reports whether l blocks any request, local or remote.
 func (t *Table) IsBlocking(l *Lock) bool {
 	if l.resource == nil || l.Mode == queue.None {

@@ -14,11 +14,26 @@ func (t *Table) Pin(ino uint64) bool {
 		t.processChanges()
 		return false
 	}
+	t.addPin(r)
+	return true
+}
+
+// PinHeld is like Pin for the file on which l is held. It returns false if the file has any other
+// local lock or request.
+func (t *Table) PinHeld(l *Lock) bool {
+	r := l.resource
+	if !l.IsHeld() || l.IsWaiting() || r.lockCount != 1 || r.adoptions > 0 {
+		return false
+	}
+	t.addPin(r)
+	return true
+}
+
+func (t *Table) addPin(r *resource) {
 	r.pins++
 	t.pinCount++
 	t.stopGrants(r)
 	t.processChanges()
-	return true
 }
 
 // Unpin undoes one call to Pin. After the last one is undone, the table resumes granting locks on
