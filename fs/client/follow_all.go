@@ -8,7 +8,8 @@ import (
 
 // WatchAll is like [Locks.Watch] for the whole directory. It yields the values of all keys that have
 // one, and again whenever any of them changes. Each map shows one moment, so it never has half of an
-// [Update]. WatchAll takes no lock, and waits for no holder.
+// [Update]. WatchAll takes no lock, and waits for no holder. An editor's save is one change, so the
+// removal of a file is yielded a second later.
 //
 // The map is nil while this host cannot tell, and empty while the directory is missing. It has only
 // the files that the caller may read. A file whose name [KeyName] gives for no key, or only by

@@ -21,6 +21,9 @@ const watchHelp = `watch follows the value of a file, the values in a directory,
 members. It prints the current state and then each new one, as NAME VALUE lines in name order. An
 empty line ends each state of a directory, and stands for a file that has no value.
 
+An editor's save is one change, without its temporary files. So a removal, a rename and a file that
+cp(1) creates can show a second later.
+
 With CMD, watch runs it for each state instead, with the lines on its standard input. It runs one
 command at a time, at most once per --interval, and merges the changes that arrive meanwhile. If CMD
 fails or exceeds --timeout, watch runs it again after 1 s, and then less often, but at least every

@@ -10,4 +10,6 @@
 // A stream queues no events. It remembers which names have changed, and looks at them when it is
 // read, all in one view. So it cannot overflow, never shows half of a log entry, and costs little
 // for one change in a large directory.
+//
+// A stream of values shows the steps in which an editor saves a file as one change; see edits.go.
 package follow

@@ -5,6 +5,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/permission"
+	"github.com/lockfs/lockfs/fs/internal/scratch"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -19,19 +20,24 @@ type finding struct {
 }
 
 // findItems returns a finding for each name, as of search.View.
-func (s *Stream) findItems(c *lockd.Call, search lockd.MemberSearch, names []string) []finding {
+func (s *Stream) findItems(c *lockd.Call, search lockd.MemberSearch, names []string, edits map[string]edit) []finding {
 	findings := make([]finding, len(names))
 	var files []*state.Node // those that may have a member
 	var positions []int
 	for i, name := range names {
 		n := search.View.Lookup(s.request.Dir, name)
-		if n == nil || n.Dir || n.Symlink || !s.reader.OnNode(n).Includes(permission.Read) {
+		if e, isEdited := edits[name]; isEdited {
+			n = e.choose(n, s.mayList(n))
+		}
+		if !s.mayList(n) {
 			continue
 		}
 		switch subject := s.request.Subject; {
 		case subject == alias.Leader:
 			findings[i] = finding{item: findLeader(s.source.Host, c, n.Ino), isUnsettled: true}
 		case len(n.Value) == 0:
+		case subject == alias.AllValues && scratch.IsMarked(search.View, n):
+			findings[i].isUnsettled = true // the mark also ends with its host's session
 		case subject == alias.AllValues:
 			findings[i].item = &item{value: n.Value}
 		default:
@@ -51,6 +57,10 @@ func (s *Stream) findItems(c *lockd.Call, search lockd.MemberSearch, names []str
 		}
 	}
 	return findings
+}
+
+func (s *Stream) mayList(n *state.Node) bool {
+	return n != nil && !n.Dir && !n.Symlink && s.reader.OnNode(n).Includes(permission.Read)
 }
 
 // findLeader returns the holder of a file's EX lock, or nil. It has a value only if it has set one.

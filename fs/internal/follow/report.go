@@ -53,7 +53,9 @@ func (s *Stream) nextReport(c *lockd.Call, isDue bool) ([]byte, syscall.Errno) {
 	lockedInos, hasLostNotices, hadRisk := s.takeNotices()
 	search := host.NewMemberSearch(s.request.Dir)
 	host.AwaitObservers(c.ParkOnce)
-	names, isAll := s.source.Hub.takeChanges(s, search.View.Index())
+	taken := s.source.Hub.takeChanges(s, search.View)
+	search.View = taken.view
+	names := taken.names
 
 	if host.CheckLease() != nil {
 		return s.reportOutage(isDue), 0
@@ -61,15 +63,15 @@ func (s *Stream) nextReport(c *lockd.Call, isDue bool) ([]byte, syscall.Errno) {
 	if errno := s.checkDirectory(search.View); errno != 0 {
 		return nil, errno
 	}
-	if isAll || hasLostNotices || !p.isScanned {
-		names = s.allNames(search.View)
+	if taken.isAll || hasLostNotices || !p.isScanned {
+		names = slices.AppendSeq(s.allNames(search.View), maps.Keys(taken.edits))
 	} else {
 		names = append(names, s.namesToRecheck(search.View, lockedInos)...)
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
 
-	findings := s.findItems(c, search, names)
+	findings := s.findItems(c, search, names, taken.edits)
 	if host.CheckLease() != nil { // it may have expired while other hosts were asked
 		return s.reportOutage(isDue), 0
 	}

@@ -46,6 +46,7 @@ type Stream struct {
 	request      Request
 	reader       permission.User
 	subscription *notice.Subscription // nil for values, which need no notices about locks
+	openIndex    uint64               // of the view at the open; the stream ignores earlier edits
 
 	waiters    conn.PollWaiters
 	feedMember atomic.Pointer[feed.Member]
@@ -72,6 +73,7 @@ func (src *Source) Open(c *lockd.Call, r Request, reader permission.User) (*Stre
 	}
 	r.Path = v.Path(r.Dir)
 	s := src.newStream(r, reader)
+	s.openIndex = v.Index()
 	s.progress.hadOutage = r.IsResume
 	if s.subscription != nil {
 		src.Host.AwaitWatches(c)
@@ -91,7 +93,7 @@ func (src *Source) newStream(r Request, reader permission.User) *Stream {
 	if r.Subject != alias.AllValues {
 		s.subscription = src.Host.Subscribe(notice.Filter{Ino: r.Dir, UID: reader.UID, Wake: s.Wake})
 	}
-	src.Hub.add(s)
+	src.Hub.add(s, src.Host.View())
 	return s
 }
 
@@ -240,6 +242,7 @@ type Handover struct {
 	IsKnown     bool
 	HadOutage   bool
 	ClearAt     time.Duration // the reader may have members that it should keep until then
+	Edits       []EditHandover
 }
 
 // Export returns the stream's state for a reload.
@@ -248,6 +251,7 @@ func (s *Stream) Export() *Handover {
 	x := &Handover{
 		Request: s.request, UID: s.reader.UID, GID: s.reader.GID, Groups: s.reader.ListGroups(), PollKey: s.waiters.Key(),
 		Rest: s.rest, Failure: s.failure, IsKnown: p.isKnown, HadOutage: p.hadOutage, ClearAt: p.clearAt,
+		Edits: s.source.Hub.exportEdits(s),
 	}
 	for _, e := range p.list.entries {
 		x.ClearAt = max(x.ClearAt, e.keepUntil)
@@ -261,6 +265,7 @@ func (s *Stream) Export() *Handover {
 // Import restores a stream that the previous daemon has exported.
 func (src *Source) Import(x *Handover) *Stream {
 	s := src.newStream(x.Request, permission.NewUser(x.UID, x.GID, x.Groups))
+	src.Hub.importEdits(x.Request.Dir, x.Edits)
 	s.rest = x.Rest
 	s.failure = x.Failure
 	s.progress.isKnown = x.IsKnown
