@@ -71,10 +71,13 @@ type subject string
 
 const (
 	valueSubject   subject = "watch"
+	fileSubject    subject = "watch the file"
 	leaderSubject  subject = "observe"
 	valuesSubject  subject = "watch the values in"
 	membersSubject subject = "observe the members of"
 )
+
+func (s subject) isValue() bool { return s == valueSubject || s == fileSubject }
 
 func (s subject) isDirectory() bool { return s == valuesSubject || s == membersSubject }
 

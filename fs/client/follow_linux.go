@@ -24,7 +24,7 @@ type keyFollower struct {
 	followedKey
 	dir     *keyDirectory
 	reports latestReport
-	lister  *listingReader // nil unless the subject is a directory
+	lister  *listingReader // nil for a key
 
 	requestedRead atomic.Uint64 // counts the calls of requestRead
 	wake          chan struct{}
@@ -33,7 +33,7 @@ type keyFollower struct {
 
 func newKeyFollower(d *keyDirectory, key followedKey) *keyFollower {
 	f := &keyFollower{followedKey: key, dir: d, reports: make(latestReport, 1), wake: make(chan struct{}, 1)}
-	if key.subject.isDirectory() {
+	if key.subject.isDirectory() || key.subject == fileSubject {
 		f.lister = &listingReader{files: map[string]listedFile{}}
 	}
 	return f
@@ -95,7 +95,9 @@ func (f *keyFollower) report(r keyReport) {
 
 func (f *keyFollower) run(ctx context.Context) {
 	follow := f.followStream
-	if f.lister != nil {
+	if f.subject == fileSubject {
+		follow = f.followFile
+	} else if f.subject.isDirectory() {
 		follow = f.followListing
 	}
 	for {
@@ -109,7 +111,7 @@ func (f *keyFollower) run(ctx context.Context) {
 			f.reportMissingDirectory(ctx)
 		case isOutage(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
 			f.reportOutage(ctx, err)
-		case f.lister != nil:
+		case f.subject.isDirectory():
 			f.report(keyReport{err: explainListingError(err, f.dir.path)})
 			return
 		default:
@@ -146,11 +148,13 @@ var errNoDirectory = errors.New("the key's directory is missing")
 // reportMissingDirectory reports a key without a file, and waits until it is time to look again.
 func (f *keyFollower) reportMissingDirectory(ctx context.Context) {
 	r := keyReport{expiry: boottime.Now() + directoryPollExpiry}
-	if f.subject == valueSubject {
-		r.state = valueState(nil)
-	} else if f.lister != nil {
+	if f.lister != nil {
 		f.lister.clear()
 		f.lister.hadOutage = false
+	}
+	if f.subject.isValue() {
+		r.state = valueState(nil)
+	} else if f.subject.isDirectory() {
 		r.state = listingState(newListing())
 	}
 	f.report(r)
@@ -360,7 +364,7 @@ func (s subject) isChangedBy(eventKind string) bool {
 
 // readState returns the state of a key without a file along with any error.
 func (f *keyFollower) readState() (keyState, error) {
-	if f.subject == valueSubject {
+	if f.subject.isValue() {
 		value, err := readUnlockedValue(f.file)
 		return valueState(value), err
 	}

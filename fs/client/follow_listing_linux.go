@@ -47,11 +47,17 @@ func (f *keyFollower) followListing(ctx context.Context) error {
 		// The daemon notices other changes of the path, but not that of a symbolic link.
 		if startedAt-checkedAt >= directoryPollInterval {
 			checkedAt = startedAt
-			if now, err := statTarget(f.file); isMissing(err) || (err == nil && now != target) {
+			if now, err := statTarget(target.path); isMissing(err) || (err == nil && now != target) {
 				return errReplaced
 			}
 		}
-		f.report(keyReport{state: f.lister.state, expiry: f.lister.expiry})
+		state := f.lister.state
+		if f.subject == fileSubject {
+			if state, err = f.stateOfFile(state); err != nil {
+				return err
+			}
+		}
+		f.report(keyReport{state: state, expiry: f.lister.expiry})
 
 		select {
 		case <-stream.ready:
@@ -75,15 +81,19 @@ func (f *keyFollower) openListing(ctx context.Context) (*eventStream, streamTarg
 		return nil, streamTarget{}, errNoDirectory
 	}
 
-	alias := filepath.Join(f.dir.path, directoryName) + "@nl,follow=values"
-	if f.subject == membersSubject {
-		alias = filepath.Join(f.dir.path, directoryName) + "@nl,follow=members"
+	lockFile := filepath.Join(f.dir.path, directoryName)
+	alias := lockFile + "@nl,follow=values"
+	switch f.subject {
+	case membersSubject:
+		alias = lockFile + "@nl,follow=members"
+	case fileSubject:
+		alias += nameOption(f.file)
 	}
 	if f.lister.hadOutage {
 		alias += ",resume"
 	}
 	var stream *eventStream
-	target, err := statTarget(f.file)
+	target, err := statTarget(lockFile)
 	if err == nil {
 		stream, err = openEventsFile(alias, nil)
 	}

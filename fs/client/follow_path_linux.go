@@ -13,11 +13,13 @@ import (
 // FollowFile is like [Locks.Watch] for a file that is given by its path. It creates nothing, and
 // yields an empty value while the file is missing. The mount must have the lock view.
 //
+// If the caller may list the directory, an editor's save is one change, as for [Locks.WatchAll].
+//
 // Where Watch yields nil, FollowFile yields the reason, as an error that matches [ErrDisconnected]
 // or [ErrNotMounted]. It does so once per outage. If the loop continues, the current value follows
 // when the outage is over. Any other error is the last thing that it yields.
 func FollowFile(ctx context.Context, path string) iter.Seq2[[]byte, error] {
-	return followPath(ctx, path, valueSubject, func(state keyState) []byte {
+	return followPath(ctx, path, fileSubject, func(state keyState) []byte {
 		return append([]byte{}, state.value...)
 	})
 }
@@ -53,7 +55,7 @@ func followPath[T any](ctx context.Context, path string, what subject, convert f
 		for state, err := range withoutRepeats(d.follow(ctx, name, what)) {
 			var wantsMore bool
 			switch {
-			case err != nil && what == valueSubject && ctx.Err() == nil && isDirectory(path):
+			case err != nil && what == fileSubject && ctx.Err() == nil && isDirectory(path):
 				yieldError(unix.EISDIR)
 			case err != nil:
 				yieldError(err)

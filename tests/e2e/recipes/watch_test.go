@@ -143,11 +143,12 @@ func TestWatchStopsWhileItsDaemonIsFrozen(t *testing.T) {
 		trap 'echo terminated; exit' TERM
 		cat
 		while :; do sleep 0.05; done`)
-	term.run("mkdir /locks/d; echo 1 >/locks/d/a")
+	term.run("mkdir /locks/d; echo 1 >/locks/d/a; echo 1 >/locks/d/.lock")
 	names := []string{"w1", "w2", "w3", "w4"} // it is chance which thread calls the daemon
 	for _, name := range names {
-		term.start(name, "exec lockfs watch /locks/d/a -- apply")
-		term.awaitOutput(name, "a 1")
+		// For a directory's own value, watch keeps calling the daemon. Otherwise it sleeps in epoll.
+		term.start(name, "exec lockfs watch /locks/d/.lock -- apply")
+		term.awaitOutput(name, ".lock 1")
 	}
 	term.run("mkfifo frozen")
 	term.start("stream", "exec 9</locks/d/a@events; echo open; read -r _ <frozen; exec 9<&-; echo closed")
