@@ -93,6 +93,11 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 	if cmd != ioc.CmdInfo && cmd != ioc.CmdValueSet && h.borrowedLoan() != nil {
 		return fuse.EINVAL // a borrower can only write
 	}
+	if needsLock(cmd) && cmd != ioc.CmdLease {
+		if err := f.scratchFiles.of(h).makeOrdinary(c, true); err != nil {
+			return status(err, lockCall)
+		}
+	}
 	return fuse.Status(ioctls[cmd](h, c, payload, reply))
 }
 

@@ -33,6 +33,12 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 		f.host.Release(l)
 		return syscall.EINVAL
 	}
+	// So may a scratch file have lent its lock, which is then what this request has got.
+	if err == nil && r.Mode != queue.NL && f.isLockLent(r.Ino, l) {
+		_ = f.host.EndPersistence(c, l)
+		f.host.Release(l)
+		return lockd.ErrBusy
+	}
 	return err
 }
 
@@ -150,6 +156,8 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 		return syscall.EACCES
 	case flags&ioc.Adopt == 0 && h.fs.checkKeyFile(h.fs.host.View().Node(h.ino)) != 0:
 		return syscall.EINVAL
+	case mode != queue.NL && h.fs.isLockLent(h.ino, &h.lock):
+		return lockd.ErrBusy
 	}
 	return nil
 }
@@ -240,6 +248,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 func (h *handle) releaseLock() {
 	defer h.dropBlockingNotices()
 	f := h.fs
+	f.scratchFiles.of(h).noteRelease()
 	v := f.host.View()
 	n := v.Node(h.ino)
 	mayDeleteFile := v.IsEphemeral(n) || (v.MayBeEphemeral(n) && n.IsTermValue)

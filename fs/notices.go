@@ -141,6 +141,7 @@ func (h *handle) Notice(n notice.Notice) {
 		h.notices.add(n)
 		if n.Reason == "" { // that of a drain has a reason, and no request
 			h.fs.hostMounts.emitBlockingEvent(h)
+			h.fs.scratchFiles.of(h).noteBlocking()
 		}
 	case notice.Lost:
 		h.notices.hasLoss = true

@@ -33,10 +33,17 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	if !ok {
 		return 0, fuse.EBADF
 	}
+	if scratch := f.scratchFiles.of(h); scratch != nil {
+		return scratch.write(cancel, in, data)
+	}
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
 		return h.writePages(cancel, in, data)
 	}
+	return h.checkAndWrite(cancel, in, data)
+}
 
+func (h *handle) checkAndWrite(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+	f := h.fs
 	if errno := h.checkWrite(writeOwner(in)); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
@@ -202,6 +209,13 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, writer w
 
 // resize handles ftruncate(2) in a mount view that buffers writes.
 func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
+	if scratch := h.fs.scratchFiles.of(h); scratch != nil {
+		return scratch.resize(cancel, in)
+	}
+	return h.resizeBuffer(cancel, in)
+}
+
+func (h *handle) resizeBuffer(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
 	}

@@ -32,9 +32,9 @@ exactly as given, with no newline added. A commit is limited to 1024 files and 4
 A new file from --file gives other users no access that its source's mode denies them, and one from
 a pipe is private. Otherwise, the umask applies. An existing file keeps its mode.
 
-commit takes an EX lock on DIR, so it waits for other processes' locks in DIR. If the caller already
-holds EX on DIR, that lock is used. To read a consistent set of values, take PR on DIR: lockfs run
--s DIR CMD.
+commit takes an EX lock on DIR, so it waits for other processes' locks in DIR, though not for an
+editor's swap file. If the caller already holds EX on DIR, that lock is used. To read a consistent
+set of values, take PR on DIR: lockfs run -s DIR CMD.
 
 With --if, nothing is stored unless the file has the given generation, a number that increases with
 every commit to its value. Read it with getfattr -n user.lockfs.generation FILE. A file that is
@@ -145,7 +145,7 @@ func commitError(dir string, err error) error {
 		e.What = "the mount has the dlmfs view"
 		e.Do = "use one with the lock or posix view"
 	case errno == unix.EBUSY:
-		e.What = "a file is a member of a service or in its lock delay, or its name keeps changing"
+		e.What = "a file is a member of a service, an open scratch file or in its lock delay, or its name keeps changing"
 		e.Do = "unless lockfs services lists it, try again later"
 	case errno == unix.E2BIG:
 		e.What = fmt.Sprintf("the commit exceeds the limit of %d files or %d MiB", ioc.MaxUpdateFiles, ioc.MaxUpdateSize>>20)

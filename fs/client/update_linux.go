@@ -26,7 +26,8 @@ type Tx struct {
 // Update changes several values in a directory atomically. It takes EX on the directory and calls
 // change once. If change returns nil and ctx is not done, Update commits all values passed to
 // [Tx.Set]; it never stores only some of them. If change returns an error, Update returns it as is.
-// A reader that needs a consistent set of values should take PR on the directory.
+// A reader that needs a consistent set of values should take PR on the directory. Update
+// waits for all locks below the directory, except for that of an editor's swap file.
 //
 // Update uses [LockReentrant], so ctx may already carry the directory's lock. That lock does not
 // prevent writes through the posix view, or writes under locks that the callback itself takes below
