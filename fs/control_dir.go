@@ -71,6 +71,9 @@ func (f *FS) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 
 // openControlDir handles the OPENDIR of .lockfs or of a directory below it.
 func (f *FS) openControlDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if err := f.control.CheckListing(in.NodeId); err != nil {
+		return status(err, treeCall)
+	}
 	return f.control.List(f.call(&in.InHeader, cancel), in.NodeId, func(entries []fuse.DirEntry) fuse.Status {
 		return f.addFile(in, &fixedListing{entries}, out)
 	})

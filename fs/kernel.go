@@ -10,6 +10,8 @@ import (
 // kernel is the file system's interface to its FUSE connection. [conn.Loop] implements it and
 // documents the methods.
 type kernel interface {
+	// MountPoint returns the absolute path of the mount point, without symbolic links.
+	MountPoint() string
 	conn.PollNotifier
 	Park(unique uint64)
 	SetIdle(unique uint64, idle bool)
@@ -37,3 +39,12 @@ func (nullKernel) InvalInode(uint64, int64, int64) error               { return 
 func (nullKernel) DropSize(uint64)                                     {}
 func (nullKernel) HasInode(uint64) bool                                { return false }
 func (nullKernel) AllowsDirectIOMmap() bool                            { return true }
+func (nullKernel) MountPoint() string                                  { return "" }
+
+// mountedKernel is the kernel of a file system that is mounted.
+type mountedKernel struct {
+	*conn.Loop
+	mountPoint string
+}
+
+func (k mountedKernel) MountPoint() string { return k.mountPoint }

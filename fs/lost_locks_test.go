@@ -193,6 +193,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 // The kernel must not be allowed to cache names and attributes beyond the end of the lease.
 func TestKernelCacheTimeIsLimitedByLease(t *testing.T) {
 	l := newLeaseRig(t)
+	l.lock.options.StaleReads = true // so that absent names are cached too
 	var entry fuse.EntryOut
 	var attr fuse.AttrOut
 	h := header(rootIno, 0)
@@ -214,11 +215,10 @@ func TestKernelCacheTimeIsLimitedByLease(t *testing.T) {
 		}
 	}
 	l.clockAhead.Store(int64(time.Hour))
-	for _, name := range []string{"a", "absent"} {
-		if e, a := look(name); e != 0 || a != 0 {
-			t.Errorf("after the lease expired, %s is cached for %v, attributes for %v; want 0", name, e, a)
-		}
+	if e, a := look("a"); e != 0 || a != 0 {
+		t.Errorf("after the lease expired, a is cached for %v, attributes for %v; want 0", e, a)
 	}
+	l.wantStatus("lookup of an absent name", l.lock.Lookup(nil, &h, "absent", &entry), fuse.EIO)
 }
 
 // A program loses its byte-range locks with the session. In the next session, it cannot write until

@@ -86,13 +86,13 @@ func TestLookups(t *testing.T) {
 		alias bool
 	}{
 		{"a", fuse.OK, node, true, false},
-		{"none", fuse.OK, 0, true, false}, // negative entries are cached too
+		{"none", fuse.OK, 0, false, false}, // another host may create it at any time
 		{"none@ex", fuse.ENOENT, 0, false, false},
 		{"a@ex", fuse.OK, 0, false, true},
 		{".lock", fuse.OK, rootIno | nodeid.LockFileBit, true, false},
 		{".lock@pr", fuse.OK, 0, false, true},
 		{"a@pr,wait=no", fuse.EINVAL, 0, false, false},
-		{"a@zz", fuse.OK, 0, true, false},
+		{"a@zz", fuse.OK, 0, false, false},
 	} {
 		var out fuse.EntryOut
 		if st := r.lock.Lookup(nil, &h, test.name, &out); st != test.want {

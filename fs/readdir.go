@@ -131,6 +131,8 @@ func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryL
 // addEntry adds an entry to a reply. It returns false if the reply is full.
 type addEntry func(fuse.DirEntry) bool
 
+// readEntries fails for a directory of the tree if the host has no lease. OPENDIR must not, because
+// a directory's descriptor can also request its lock.
 func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 	if in.Offset == 0 {
 		if st := f.awaitIfLinearizable(&in.InHeader); st != fuse.OK {
@@ -140,6 +142,9 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 
 	switch d := f.handles.get(in.Fh).(type) {
 	case *dirHandle:
+		if err := f.host.CheckView(); err != nil {
+			return status(err, treeCall)
+		}
 		if d.isFarSeek(in.Offset) {
 			f.park(&in.InHeader)
 		}

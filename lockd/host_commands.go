@@ -77,16 +77,40 @@ func (h *Host) countCommit(l *Lock, by int) {
 // avoids a log entry. It falls back to a barrier if that fails or is slow, for example during a
 // leader change.
 func (h *Host) AwaitLinearizable(c *Call) error {
+	return h.awaitLinearizable(c, func() time.Duration { return h.cfg.OpTimeout })
+}
+
+// AwaitLinearizableInLease is like AwaitLinearizable, but also fails once the host has no lease.
+func (h *Host) AwaitLinearizableInLease(c *Call) error {
+	if err := h.CheckView(); err != nil {
+		return err
+	}
+	return h.awaitLinearizable(c, h.LeaseLeft)
+}
+
+// awaitLinearizable gives up after the operation timeout, or earlier if timeLeft reaches 0.
+func (h *Host) awaitLinearizable(c *Call, timeLeft func() time.Duration) error {
 	began, limit := time.Now(), h.cfg.OpTimeout
 	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
 		return nil
 	}
 	if h.persistent.isDenyingKeys() {
-		// The holder of a keyed lock may have to look up its file before it can call CheckKey. It
+		return ErrNoKey // see CheckView
+	}
+	deadline := time.Now().Add(max(limit-time.Since(began), limit/2))
+	nextWait := func() time.Duration { return min(timeLeft(), time.Until(deadline)) }
+	limits := waitLimits{timeout: max(nextWait(), time.Nanosecond), extend: nextWait, abortsIfCallerDies: true}
+	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, limits)
+	return err
+}
+
+// CheckView returns an error if View may be out of date by more than one lease.
+func (h *Host) CheckView() error {
+	err := h.CheckLease()
+	if err != nil && h.persistent.isDenyingKeys() {
+		// The holder of a keyed lock may have to look for its file before it can call CheckKey. It
 		// would mistake any other error for an outage.
 		return ErrNoKey
 	}
-	limit = max(limit-time.Since(began), limit/2)
-	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, abortsIfCallerDies: true})
 	return err
 }

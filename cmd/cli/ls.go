@@ -20,7 +20,8 @@ func lsCommand() *cobra.Command {
 		Long: `ls lists the held locks and waiting requests at or below PATH (by default, everywhere) on all hosts,
 one per line. For each file, the holders come first, then the requests in queue order. You see only
 files that you can stat, and only root and a process's owner see its command line. If this host is
-partitioned from its cluster, ls lists the last known locks, says so, and exits with 74.
+partitioned from its cluster, ls says so and exits with 74. It lists the last known locks only while
+the host's lease lasts.
 
 The same locks appear as files in .lockfs/held and .lockfs/waiting, at the root of the mount.
 
@@ -83,11 +84,11 @@ func listLocks(op, path string) (locks []control.Lock, fault string, err error) 
 
 	held, err := m.Held(rel)
 	if err != nil {
-		return nil, "", exit.Of(op, path, err)
+		return nil, "", m.LookupError(op, path, rel, err)
 	}
 	waiting, err := m.Waiting(rel)
 	if err != nil {
-		return nil, "", exit.Of(op, path, err)
+		return nil, "", m.LookupError(op, path, rel, err)
 	}
 	return control.MergeQueues(held, waiting), fault, nil
 }

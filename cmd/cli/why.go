@@ -52,7 +52,7 @@ hosts than the holder's can tell that only for a PW or EX lock on the file PATH.
 		}
 		r, err := findBlockers(about)
 		if err != nil {
-			return explainDenial(exit.Of("why", args[0], err))
+			return explainDenial(about.mount.LookupError("why", args[0], about.path, err))
 		}
 
 		if len(r.Waiting) > 0 && r.staleReason == "" {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
@@ -117,6 +118,9 @@ func FindKey(op, path string) (Mount, string, error) {
 // advise creating a key's file, which is up to the application.
 func (m Mount) LookupError(op, path, rel string, err error) error {
 	e := exit.Of(op, path, err)
+	if errors.Is(err, syscall.EIO) {
+		e.What = m.DescribeStaleView() // if empty, the default message is used
+	}
 	if dir := filepath.Dir(m.PathInMount(rel)); errors.Is(err, os.ErrNotExist) && lockfile.IsKeyDirectory(dir) {
 		e.Do = "a key that is not in use may have no file; try lockfs " + op + " " + dir
 		if op == "revoke" {

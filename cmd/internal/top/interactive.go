@@ -18,7 +18,7 @@ type readResult struct {
 func (w *monitor) runInteractive(t *terminal) error {
 	s := &screen{selection: w.selection}
 	first, err := w.readSample()
-	if err != nil {
+	if err != nil && !first.hasNoLease {
 		return err
 	}
 	s.last = first
@@ -64,7 +64,7 @@ func (w *monitor) runInteractive(t *terminal) error {
 				readings <- readResult{r, err}
 			}()
 		case r := <-readings:
-			if r.err != nil {
+			if r.err != nil && !r.hasNoLease { // an outage is worth watching
 				return r.err
 			}
 			s.last = r.sample

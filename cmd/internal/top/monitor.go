@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
-	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -38,7 +37,7 @@ func newMonitor(args []string, s selection) (*monitor, error) {
 func (w *monitor) readSample() (sample, error) {
 	r, err := readLocks(w.mount, w.path)
 	if err != nil {
-		return r, exit.Of("top", w.mount.Point, err)
+		return r, w.mount.LookupError("top", w.mount.Point, w.path, err)
 	}
 	return r, nil
 }

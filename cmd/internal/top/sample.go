@@ -1,7 +1,10 @@
 package top
 
 import (
+	"cmp"
+	"errors"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
@@ -13,6 +16,8 @@ type sample struct {
 	readTime time.Duration // how long the sample took to read
 	hosts    []control.Fields
 	rows     []row
+
+	hasNoLease bool // the host cannot list the locks, so there are no rows
 }
 
 // A row is a lock or a waiting request.
@@ -31,12 +36,10 @@ func readLocks(m control.Mount, path string) (sample, error) {
 	if err != nil {
 		return r, err
 	}
-	held, err := m.Held(path)
-	if err != nil {
-		return r, err
-	}
-	waiting, err := m.Waiting(path)
-	if err != nil {
+	held, heldErr := m.Held(path)
+	waiting, waitingErr := m.Waiting(path)
+	if err := cmp.Or(heldErr, waitingErr); err != nil {
+		r.hasNoLease = errors.Is(err, syscall.EIO)
 		return r, err
 	}
 

@@ -40,8 +40,11 @@ func (r *sample) summary() string {
 		}
 	}
 	held, waiting := r.count()
-	return fmt.Sprintf("%s  %d of %d hosts alive, leader %s  %d held, %d waiting", r.time.Format(time.TimeOnly), alive, len(r.hosts), leader,
-		held, waiting)
+	locks := fmt.Sprintf("%d held, %d waiting", held, waiting)
+	if r.hasNoLease {
+		locks = "locks unknown: no lease"
+	}
+	return fmt.Sprintf("%s  %d of %d hosts alive, leader %s  %s", r.time.Format(time.TimeOnly), alive, len(r.hosts), leader, locks)
 }
 
 // minResource is the width below which the RESOURCE column is never truncated.

@@ -95,9 +95,10 @@ func New(o Options) *FS {
 // other names, it returns 0.
 func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
 	var node controlNode = rootDir{}
+	var parent controlNode
 	if nodeid.IsControl(h.NodeId) {
-		parent, ok := f.nodes.Get(h.NodeId)
-		if !ok {
+		var ok bool
+		if parent, ok = f.nodes.Get(h.NodeId); !ok {
 			return 0, syscall.ESTALE
 		}
 		dir, ok := parent.(controlDir)
@@ -105,7 +106,7 @@ func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.Entr
 			return 0, syscall.ENOENT
 		}
 		if node, ok = dir.lookup(f, name); !ok {
-			return 0, syscall.ENOENT
+			return 0, f.absenceIn(parent)
 		}
 	}
 
@@ -113,7 +114,7 @@ func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.Entr
 		return l.ino, nil
 	}
 	if !f.fillAttr(c, node, &out.Attr) {
-		return 0, syscall.ENOENT
+		return 0, f.absenceIn(parent)
 	}
 
 	id, err := f.nodes.Add(nodeid.ControlBit, node, h, name)
@@ -126,6 +127,24 @@ func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.Entr
 	out.Generation = 1
 	out.Ino = out.NodeId
 	return 0, nil
+}
+
+// absenceIn returns the error for a name that a directory lacks.
+func (f *FS) absenceIn(dir controlNode) error {
+	if err := f.checkMirror(dir); err != nil {
+		return err
+	}
+	return syscall.ENOENT
+}
+
+// checkMirror fails for a directory that mirrors the tree if the host has no lease, because its
+// entries may then be far out of date. The other directories are for diagnosing such an outage.
+func (f *FS) checkMirror(dir controlNode) error {
+	switch dir.(type) {
+	case locksDir, treeDir:
+		return f.host.CheckView()
+	}
+	return nil
 }
 
 // Forget handles FORGET, with which the kernel drops the given number of references to a node.
@@ -155,6 +174,12 @@ func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, sys
 		return nil, errno
 	}
 	return file.open(f, c, flags)
+}
+
+// CheckListing returns an error if the directory with the given node ID must not be listed.
+func (f *FS) CheckListing(id uint64) error {
+	node, _ := f.nodes.Get(id)
+	return f.checkMirror(node)
 }
 
 // List handles OPENDIR. It passes all of a directory's entries to the reply callback, and returns

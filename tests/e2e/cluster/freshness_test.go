@@ -15,12 +15,13 @@ import (
 )
 
 // TestRemoteNameChangesAreVisible checks that a name changed on one host is immediately visible on
-// another, through each operation that guarantees up-to-date state. Host c runs with
-// --linearizable, which must remain in effect after a reload.
+// another, through each operation that guarantees up-to-date state. Host b runs with
+// --stale-reads, so that its kernel caches absent names. Host c runs with --linearizable, which must
+// remain in effect after a reload.
 func TestRemoteNameChangesAreVisible(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
-		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}
+		return []string{fmt.Sprintf("--stale-reads=%t", host == 1), fmt.Sprintf("--linearizable=%t", host == 2)}
 	}})
 	if !c.Hosts[2].TryTakeOver() {
 		t.Fatal("the reload of host c failed")
