@@ -54,6 +54,15 @@ func TestNameMadeOnAnotherHostIsNeverMissing(t *testing.T) {
 	}
 }
 
+// listUntilError keeps listing one descriptor of a directory, which the kernel serves from its cache.
+const listUntilError = `
+import os, sys, time
+fd = os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECTORY)
+while os.listdir(fd):
+    open(sys.argv[2], "w").close()
+    time.sleep(0.05)
+`
+
 func TestHostWithoutALeaseDoesNotGuessNames(t *testing.T) {
 	t.Parallel()
 	fixture.NeedPrograms(t, "python3")
@@ -64,9 +73,9 @@ func TestHostWithoutALeaseDoesNotGuessNames(t *testing.T) {
 	})
 	d := c.Hosts[1]
 	sh := d.Shell(t)
-	sh.MustRun(`mkdir $M/d; : >$M/d/flag; : >$M/d/lock; : >$M/d/python; ln -s $M/d $T/link; exec 7<$M/d`)
-	const listOpenDirectory = `python3 -c 'import os; os.listdir(7)'`
-	sh.MustRun(listOpenDirectory) // fills the kernel's cache
+	sh.MustRun(`mkdir $M/d; : >$M/d/flag; : >$M/d/lock; : >$M/d/python; ln -s $M/d $T/link`)
+	lister := d.Shell(t).Start("python3 -c '" + listUntilError + "' $M/d $T/listed 2>&1")
+	sh.WaitUntil("test -e $T/listed")
 
 	c.Network.CutLink(1)
 	sh.WaitUntil("grep -qx state=lost $M/.lockfs/status")
@@ -87,8 +96,9 @@ func TestHostWithoutALeaseDoesNotGuessNames(t *testing.T) {
 		}
 		sh.MustRun("env -C " + mount + " sh -ec 'test -f d/flag; df .; stat d; ls .lockfs .lockfs/hosts; cat .lockfs/status'")
 	}
-	sh.WaitUntil("! " + listOpenDirectory + " 2>/dev/null")
-	mustFailWithEIO(listOpenDirectory)
+	if r := lister.Wait(); !strings.Contains(r.Out, "Input/output error") {
+		t.Errorf("listing a directory that was already open ended with %q, want EIO", r.Out)
+	}
 	for _, command := range []string{"ls $M", "why $M/d/flag", "why $M/d/freeze"} {
 		sh.MustExit(74, "$BIN "+command)
 	}
@@ -128,7 +138,7 @@ func TestMissingNameWaitsForTheClusterWhileTheLeaseLasts(t *testing.T) {
 	voter.Pause(t)
 	lookup := c.Hosts[1].Shell(t).Start("cat $M/missing 2>&1")
 	sh.WaitUntil("grep -q ^contact-lost= $M/.lockfs/status")
-	for command, want := range map[string]string{"ls $M": "/held", "why $M/held": "is held PW", "why $M/free": "no lock is known"} {
+	for command, want := range map[string]string{"ls $M": "/held", "why $M/held": "is held EX", "why $M/free": "no lock is known"} {
 		if out := sh.MustExit(74, "$BIN "+command+" 2>&1"); !strings.Contains(out, want) {
 			t.Errorf("lockfs %s printed %q, want %q in it", command, out, want)
 		}
