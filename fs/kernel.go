@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 )
 
-// kernel is the file system's interface to its FUSE connection. [conn.Loop] implements it and
-// documents the methods.
+// kernel is the file system's interface to its FUSE connection. [conn.Loop] implements and documents
+// most of its methods.
 type kernel interface {
 	// MountPoint returns the absolute path of the mount point, without symbolic links.
 	MountPoint() string

@@ -22,7 +22,7 @@ import (
 // look for the name again.
 //
 // The kernel holds the directory's lock meanwhile, which can block other lookups. So the wait ends
-// with the lease or the operation timeout, whichever comes first.
+// with the operation timeout, and also with the lease unless the caller is creating something.
 func (f *FS) catchUpForAbsence(h *fuse.InHeader, name string) fuse.Status {
 	hasLease := f.host.CheckLease() == nil
 	if f.options.Linearizable || (f.options.StaleReads && hasLease) {

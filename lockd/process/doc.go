@@ -16,8 +16,8 @@
 //
 //   - IsDyingOfSignal, Tgid, Parent, Groups, Comm, ReadInfo and ChildrenOfThread take none of the
 //     process's kernel locks and do not touch its memory. Any goroutine may call them.
-//   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon
-//     serves.
+//   - Cmdline and Creation.IsOf read the memory of the process, which may be mapped from a file that
+//     this daemon serves.
 //   - Owner, Reference, FindSharers, StuckChecker.IsStuck, OpenFlags, IsAddingWatch, WaitsForOFD and
 //     Redirection use kcmp(2) or /proc/TID/syscall, for which the kernel takes exec_update_lock.
 //     A process in execve(2) holds this lock while it closes its close-on-exec descriptors, and
