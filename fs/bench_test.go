@@ -58,7 +58,9 @@ func BenchmarkFirstLock(b *testing.B) {
 }
 
 func TestFirstLockAllocatesLittle(t *testing.T) {
-	const limit = 70 // includes headroom for the host's background work
+	// The limit includes headroom for the host's background work. It also covers a read index for the
+	// lookup, because the test's thread is not in the open(2) that would make that unnecessary.
+	const limit = 88
 	r := newRig(t)
 	r.stoppedAt.Store(int64(r.host.Now())) // or a slow machine would release earlier locks in every round
 	once := firstLocks(r)

@@ -62,15 +62,15 @@ const (
 // daemon, or nil if they cannot be read. It polls for up to sleepDelay, because the file contains
 // only "running" until the thread goes to sleep.
 func readCallerSyscall(tid uint32) (words [][]byte) {
+	var path pathBuffer
+	buf := make([]byte, 256) // nine numbers of at most 18 characters
 	for began := time.Now(); ; time.Sleep(sleepPoll) {
-		// may block on exec_update_lock
-		text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall")
+		n, err := readFile(path.format(tid, "/syscall"), buf) // may block on exec_update_lock
 		if err != nil {
 			return nil
 		}
-		words = bytes.Fields(text)
-		if len(words) != 1 || time.Since(began) > sleepDelay {
-			return words
+		if isAsleep := bytes.IndexByte(buf[:n], ' ') >= 0; isAsleep || time.Since(began) > sleepDelay {
+			return bytes.Fields(buf[:n])
 		}
 	}
 }
