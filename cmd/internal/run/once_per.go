@@ -74,6 +74,9 @@ func (o *options) runOncePer(path string, argv []string) error {
 		j.calledAt = start
 		commandStart = time.Now() // -n and -w limit only the wait for the lock
 	}
+	if !o.resolvesInTime(path) {
+		return j.notStartedError(fileError(path, errNoResponse))
+	}
 
 	for {
 		var h acquiredLock

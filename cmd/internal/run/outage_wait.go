@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // retryThroughOutage calls attempt to lock path, and retries while the cluster has no quorum or the
@@ -27,6 +28,9 @@ import (
 // It does not wait for a daemon that was already down or shutting down at the first attempt. During
 // a system shutdown, that wait would stall any service whose stop command takes a lock.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
+	if !o.isAdoption() && !o.resolvesInTime(path) {
+		return o.waitFlags.Error(o.commandName, path, errNoResponse)
+	}
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience := outageRetryTimeout
 	reported := ""
@@ -67,6 +71,16 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 			return err
 		}
 	}
+}
+
+// resolvesInTime reports whether the names that may stand for path's lock can be looked up within
+// the timeout from -n or -w. Early in an outage, each lookup of a missing name blocks for seconds,
+// and most steps of an attempt make one without a timeout of their own.
+func (o *options) resolvesInTime(path string) bool {
+	_, err := o.openWithTimeout(func() (int, error) {
+		return 0, unix.Access(path+"/"+state.LockName, unix.F_OK)
+	})
+	return !errors.Is(err, errNoResponse)
 }
 
 // explainShutdown returns the error for a wait that ran out during an outage. A daemon that is

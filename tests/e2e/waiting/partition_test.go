@@ -30,3 +30,15 @@ func TestTimeoutCoversTheDeletionOfTheLastKey(t *testing.T) {
 		}
 	}
 }
+
+func TestTimeoutCoversTheLookupOfAMissingName(t *testing.T) {
+	t.Parallel()
+	voter, other := startPatientHosts(t)
+	sh := other.Shell(t)
+	voter.Pause(t)
+	defer voter.Continue()
+	for _, request := range []string{"run -n $M/new true", "run -w 0.1 $M/new/ true", "hold -n --for 1h $M/new"} {
+		sh.MustExit(refused, "$BIN "+request)
+	}
+	sh.MustExit(noQuorum, "$BIN run -n --once-per 1d $M/new true")
+}
