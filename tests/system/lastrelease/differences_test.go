@@ -15,6 +15,8 @@ type difference struct {
 	skippedCases []string          // the names of cases in a Python or Node.js file
 }
 
+const noContact = "this host has had no contact with its cluster since TIME; missing: host1 (127.0.13.1), host2 (127.0.13.2)"
+
 // The lists in this file apply to release 0.13. Empty them when you record the next one.
 var differences = []difference{
 	{
@@ -26,6 +28,18 @@ var differences = []difference{
 		test: "TestScripts/hold_directory", reason: "no host acts on the attribute of 0.12's holds",
 		file:         "tests/e2e/cli/testdata/hold_directory.txtar",
 		replacements: map[string]string{"! exec setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.lockfs-hold-stamp -v x $M/revoked\nstderr 'not permitted'\n": ""},
+	},
+	{
+		test: "TestScripts/majority", reason: "a host without a lease lists no locks",
+		file: "tests/e2e/cli/testdata/majority.txtar",
+		replacements: map[string]string{
+			"lockfs ls host3/m 2>err | wc -l; plain err\n":                                      "",
+			"lockfs why host3/m/db/1 2>err | grep -c 'is held EX'; plain err\n":                 "",
+			"lockfs why host3/m/db/2 2>err; echo \"why exits $?\"; plain err\n":                 "",
+			"2\nlockfs: ls: " + noContact + "; showing the last known locks\n":                  "",
+			"1\nlockfs: why: " + noContact + "; showing the last known locks\n":                 "",
+			"why exits 74\nlockfs: why host3/m/db/2: no lock is known, but " + noContact + "\n": "",
+		},
 	},
 	{
 		test: "TestScripts/services", reason: "Go 1.26 escapes U+FFFD in JSON",
