@@ -3,13 +3,13 @@ package fs
 import (
 	"slices"
 	"syscall"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/readcursor"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -26,8 +26,8 @@ import (
 // reaches the daemon:
 //
 //	OPEN ──► GETATTR by the opener's process ──► READ
-//	         catches up, and puts the cursor     catches up unless GETATTR has, and
-//	         on the version that it describes    gets that version
+//	         catches up, and records the         catches up unless GETATTR has, and
+//	         version that it describes           gets that version
 //
 // A GETATTR can be misattributed, because it does not name its descriptor. So a first READ that ends
 // exactly at the size of another version fails with ESTALE.
@@ -41,11 +41,36 @@ func (h *handle) trackUnreadFile(openFlags uint32) {
 	if n == nil {
 		return
 	}
-	h.fs.unreadFiles.add(h, unreadFile{
-		isNonBlocking: openFlags&syscall.O_NONBLOCK != 0,
-		described:     []readcursor.Fingerprint{readcursor.FingerprintOf(n.Value)},
-	})
+	h.fs.unreadFiles.add(h, readcursor.FingerprintOf(n.Value), openFlags&syscall.O_NONBLOCK != 0)
+	h.importSizedVersion()
 	h.fs.kernel.DropSize(h.nodeID())
+}
+
+// exportSizedVersion puts the cursor of an unread descriptor on the version whose size its reader
+// has, so that a reload hands it over.
+func (h *handle) exportSizedVersion() {
+	if !h.fs.unreadFiles.has(h.ino) || !h.isUnreadWithoutLock() {
+		return
+	}
+	known := h.fs.unreadFiles.sizesOf(h)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.endVersion()
+	if known.version != nil && !known.isOutdated {
+		_ = h.setCursor(readcursor.Sized(known.version)) // the user has paid for it already
+	}
+}
+
+// importSizedVersion does nothing unless a reload has brought the result of exportSizedVersion.
+func (h *handle) importSizedVersion() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.work == nil || h.work.reader.cursor.Version() == nil {
+		return
+	}
+	t := &h.fs.unreadFiles
+	request := sizeRequest{ino: h.ino, uid: h.lock.OpenerUID, ledger: h.fs.host.Memory(), seeker: h, began: t.now()}
+	t.noteSize(&request, h.work.reader.cursor.Version())
 }
 
 // isUnreadWithoutLock reports whether the handle's next read is one that this file is about.
@@ -80,19 +105,22 @@ func (f *FS) hasUnreadFile(node uint64) bool {
 func (f *FS) catchesUpAfterOpen() bool { return !f.options.StaleReads && !f.options.Linearizable }
 
 // getAttrOfUnreadFile handles a GETATTR for a file that has unread descriptors.
-func (f *FS) getAttrOfUnreadFile(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	readers, isBehind := f.readersOfGetAttr(in)
-	if isBehind {
-		isCurrent, st := f.catchUpForSize(&in.InHeader, readers)
+func (f *FS) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	request := sizeRequest{ino: nodeid.Resource(in.NodeId), thread: in.Pid, uid: in.Uid, ledger: f.host.Memory()}
+	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
+		request.seeker, _ = f.handles.get(in.Fh()).(*handle)
+	}
+	f.unreadFiles.beginSize(&request)
+	isForReaders := request.hasReaders
+	if request.isBehind {
+		isCurrent, st := f.catchUpForSize(cancel, &in.InHeader)
 		if st != fuse.OK {
 			return st
 		}
-		if !isCurrent {
-			readers = nil
-		}
+		isForReaders = isCurrent
 	}
-	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 && len(readers) == 1 {
-		readers[0].refreshSizeForSeek(&in.InHeader)
+	if isForReaders && request.seeker != nil {
+		request.seeker.refreshSizeForSeek(&in.InHeader)
 	}
 
 	n, st := f.describeOneVersion(in, out)
@@ -104,10 +132,8 @@ func (f *FS) getAttrOfUnreadFile(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Sta
 		return fuse.OK
 	}
 	f.unreadFiles.noteDescribed(n.Ino, fingerprintOfReply(n, out.Size))
-	if out.Size == uint64(len(n.Value)) {
-		for _, h := range readers {
-			h.stayOnSizedVersion(n.Value, in.Pid)
-		}
+	if isForReaders && out.Size == uint64(len(n.Value)) {
+		f.unreadFiles.noteSize(&request, n.Value)
 	}
 	return fuse.OK
 }
@@ -121,30 +147,14 @@ func fingerprintOfReply(n *state.Node, size uint64) readcursor.Fingerprint {
 	return readcursor.FingerprintOfLength(size)
 }
 
-// readersOfGetAttr returns the unread descriptors that a GETATTR may be for, and whether the host
-// has yet to catch up for any of them.
-func (f *FS) readersOfGetAttr(in *fuse.GetAttrIn) (readers []*handle, isBehind bool) {
-	add := func(h *handle, u *unreadFile) {
-		readers = append(readers, h)
-		u.isStatted = true
-		isBehind = isBehind || !u.isCaughtUp
+// catchUp waits until the host has applied everything that was committed before the call.
+func (f *FS) catchUp(c *lockd.Call) fuse.Status {
+	began := f.unreadFiles.now()
+	if err := f.host.AwaitLinearizableOrSignal(c); err != nil {
+		return status(err, treeCall)
 	}
-	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
-		if h, ok := f.handles.get(in.Fh()).(*handle); ok {
-			f.unreadFiles.update(h, func(u *unreadFile) {
-				u.noteSeek()
-				add(h, u)
-			})
-		}
-		return readers, isBehind
-	}
-	f.unreadFiles.updateProcess(nodeid.Resource(in.NodeId), in.Pid, func(h *handle, u *unreadFile) {
-		// Threads that read the same file side by side must not move each other's versions.
-		if h.lock.Opener == in.Pid || !u.isSizedByOpener {
-			add(h, u)
-		}
-	})
-	return readers, isBehind
+	f.unreadFiles.noteCaughtUp(began)
+	return fuse.OK
 }
 
 // catchUpForSize catches up with the leader before a GETATTR, and reports whether the readers may
@@ -152,22 +162,27 @@ func (f *FS) readersOfGetAttr(in *fuse.GetAttrIn) (readers []*handle, isBehind b
 //
 // Python and others call fstat(2) on everything that they open, so it spares the round trip for a
 // file that has never had a value, which is usually only locked. A first READ still catches up.
-func (f *FS) catchUpForSize(in *fuse.InHeader, readers []*handle) (isCurrent bool, st fuse.Status) {
+func (f *FS) catchUpForSize(cancel <-chan struct{}, in *fuse.InHeader) (isCurrent bool, st fuse.Status) {
 	n := f.host.View().Node(nodeid.Resource(in.NodeId))
-	switch {
-	case n == nil || !f.catchesUpAfterOpen():
+	if n == nil || !f.catchesUpAfterOpen() {
 		return true, fuse.OK
-	case n.Generation == 0 && !f.mayBelieveEmptySize(in):
+	}
+	if n.Generation == 0 && !f.mayBelieveEmptySize(in) {
 		return false, fuse.OK
-	case f.host.CheckLease() == nil && f.awaitLatestState(in) == fuse.OK:
-		for _, h := range readers {
-			f.unreadFiles.update(h, func(u *unreadFile) { u.isCaughtUp = true })
+	}
+
+	if f.host.CheckLease() == nil {
+		c := f.call(in, cancel)
+		c.Idle = nil // a reload cannot replay a GETATTR
+		if f.catchUp(c) == fuse.OK {
+			return true, fuse.OK
 		}
-		return true, fuse.OK
-	case len(n.Value) == 0 && f.mayBelieveEmptySize(in):
+	}
+	if len(n.Value) == 0 && f.mayBelieveEmptySize(in) {
 		return false, fuse.EIO
 	}
-	return false, fuse.OK // a read will report the outage, and a lock request will wait for its end
+	// Programs do not expect EINTR here. Their read or lock request will wait for the cluster.
+	return false, fuse.OK
 }
 
 // mayBelieveEmptySize reports whether the caller might not read a file whose size is 0. Most programs
@@ -183,15 +198,10 @@ func (f *FS) mayBelieveEmptySize(in *fuse.InHeader) bool {
 func (h *handle) refreshSizeForSeek(in *fuse.InHeader) {
 	n := h.currentNode()
 	if u, isUncommitted := h.fs.uncommittedSizeOf(h.nodeID(), h.ino); isUncommitted {
-		h.fs.unreadFiles.noteSought(h.ino, u.bytes)
+		h.fs.unreadFiles.noteKernelSize(h.ino, u.bytes)
 	}
-	hasChanged := false
-	h.fs.unreadFiles.update(h, func(u *unreadFile) {
-		hasChanged = n != nil && slices.ContainsFunc(u.described, func(v readcursor.Fingerprint) bool {
-			return v.Length() != uint64(len(n.Value))
-		})
-	})
-	if hasChanged {
+	hasOtherSize := func(v readcursor.Fingerprint) bool { return v.Length() != uint64(len(n.Value)) }
+	if n != nil && slices.ContainsFunc(h.fs.unreadFiles.sizesOf(h).described, hasOtherSize) {
 		h.fs.park(in)
 		h.fs.staleSizes.RefreshNow(h.nodeID()) // if this fails, checkSizedRead takes over
 	}
@@ -210,105 +220,53 @@ func (f *FS) describeOneVersion(in *fuse.GetAttrIn, out *fuse.AttrOut) (*state.N
 	}
 }
 
-// stayOnSizedVersion makes the handle's first read return the version whose size a thread was given.
-func (h *handle) stayOnSizedVersion(version []byte, thread uint32) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	isUnread := false
-	h.fs.unreadFiles.update(h, func(u *unreadFile) {
-		isUnread = true
-		u.sizedAt = h.fs.host.Now()
-		u.isSizedByOpener = thread == h.lock.Opener
-	})
-	switch {
-	case !isUnread:
-	case len(version) == 0:
-		h.endVersion()
-	default:
-		_ = h.setCursor(readcursor.Sized(version)) // without the memory, checkSizedRead takes over
-	}
-}
-
-// prepareFirstRead does nothing unless this is the first READ of a descriptor without a lock.
+// prepareFirstRead is called for the first READ of a descriptor without a lock. It changes nothing
+// until the host has caught up, so it may be repeated.
 func (h *handle) prepareFirstRead(cancel <-chan struct{}, in *fuse.ReadIn) fuse.Status {
-	if !h.isUnreadWithoutLock() {
-		return fuse.OK
-	}
-	u := h.fs.unreadFiles.remove(h)
-	// Programs that pass O_NONBLOCK only to guard against FIFOs go on to check the file's type.
-	mustNotWait := u.isNonBlocking && !u.isStatted
-	if h.fs.catchesUpAfterOpen() && !u.isCaughtUp && !mustNotWait {
-		if err := h.fs.host.AwaitLinearizable(h.fs.call(&in.InHeader, cancel)); err != nil {
-			return status(err, treeCall)
+	f := h.fs
+	if f.options.Linearizable || (f.catchesUpAfterOpen() && f.unreadFiles.needsCatchUp(h)) {
+		c := f.call(&in.InHeader, cancel)
+		if isPageRead(in) {
+			c.Idle = nil // a reload cannot replay it
+		}
+		if st := f.catchUp(c); st != fuse.OK {
+			return st
 		}
 	}
-	h.endSizedVersionIfOutdated(in, u.sizedAt)
-	if in.Size == 1 && !u.isStatted { // dash's `read` asks for one byte at a time, whatever the size
-		return h.checkSizedRead(in, nil)
-	}
-	return h.checkSizedRead(in, u.described)
-}
 
-// outagePause is the delay between two attempts of readThroughOutage.
-const outagePause = 200 * time.Millisecond
-
-// readThroughOutage is like readAt, but dash's first read waits for the cluster instead of failing.
-// dash takes an error for the end of the file, so its `.` would succeed without loading anything.
-func (h *handle) readThroughOutage(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status) {
-	for {
-		n, st := h.readAt(cancel, in, buf)
-		if st != fuse.EIO || !h.isUnreadWithoutLock() || h.fs.host.IsDraining() {
-			return n, st
-		}
-		h.fs.park(&in.InHeader)
-		if process.Program(in.Pid) != "dash" {
-			return n, st
-		}
-		select {
-		case <-cancel:
-			return 0, fuse.EINTR
-		case <-time.After(outagePause):
-		}
-	}
-}
-
-// sizedTime is how long a reader is assumed to rely on a size, if its read does not show that. A
-// program that opens a file long before it reads expects the latest value.
-const sizedTime = time.Second
-
-// endSizedVersionIfOutdated lets a first READ return the latest value, unless the reader may rely
-// on the size that it was given at sizedAt.
-func (h *handle) endSizedVersionIfOutdated(in *fuse.ReadIn, sizedAt time.Duration) {
-	h.mu.Lock()
-	cursor := h.ensureWork().reader.cursor
-	h.mu.Unlock()
-	n := h.currentNode()
-	if cursor.Version() == nil || n == nil || slices.Equal(cursor.Version(), n.Value) {
-		return
-	}
-
-	endsAtSize := in.Offset+uint64(in.Size) == uint64(len(cursor.Version()))
-	isRecent := h.fs.host.Now()-sizedAt < sizedTime
-	if endsAtSize || isRecent {
-		h.fs.park(&in.InHeader)
-		if !h.fs.hasAskedForLatest(in.Pid, max(sizedAt, h.lock.Opened)) {
-			return
-		}
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.endVersion()
-}
-
-// checkSizedRead fails a first READ that ends exactly at the size of one of the given versions, if it
-// would get only a part of another one.
-func (h *handle) checkSizedRead(in *fuse.ReadIn, described []readcursor.Fingerprint) fuse.Status {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := &h.ensureWork().reader
-	r.readAt = h.fs.host.Now()
+	if r.readAt != 0 { // another thread's read has come first
+		return fuse.OK
+	}
+	r.readAt = f.host.Now()
+	known := f.unreadFiles.sizesOf(h)
+	f.unreadFiles.remove(h)
+	h.endVersion()
+	if known.isReliedOnBy(in) {
+		_ = h.setCursor(readcursor.Sized(known.version)) // without the memory, checkSizedRead takes over
+	}
+	if in.Size == 1 && !known.isStatted { // a shell's `read` asks for one byte at a time, whatever the size
+		return fuse.OK
+	}
+	return h.checkSizedRead(in, known.described)
+}
 
-	version := r.cursor.Version()
+// isReliedOnBy reports whether a first READ must get k.version. A buffered reader does not show that
+// it relies on the size, so that is assumed until its process has a reason to expect a later value.
+func (k knownSizes) isReliedOnBy(in *fuse.ReadIn) bool {
+	if k.version == nil || k.wantsLatest {
+		return false
+	}
+	endsAtSize := in.Offset+uint64(in.Size) == uint64(len(k.version))
+	return endsAtSize || !k.isOutdated
+}
+
+// checkSizedRead fails a first READ that ends exactly at the size of one of the given versions, if it
+// would get only a part of another one. The caller must hold mu.
+func (h *handle) checkSizedRead(in *fuse.ReadIn, described []readcursor.Fingerprint) fuse.Status {
+	version := h.work.reader.cursor.Version()
 	if n := h.currentNode(); version == nil && n != nil {
 		version = n.Value
 	}
@@ -322,29 +280,13 @@ func (h *handle) checkSizedRead(in *fuse.ReadIn, described []readcursor.Fingerpr
 	return fuse.OK
 }
 
-// CopyFileRange refuses the copy of a reader that has asked for the size, so that cp(1) and others
-// fall back to read(2). The kernel would copy from its page cache, which is shared by all versions.
-func (f *FS) CopyFileRange(_ <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
-	st := fuse.Status(syscall.EOPNOTSUPP) // the kernel makes the copy, and asks again next time
-	if h, ok := f.handles.get(in.FhIn).(*handle); ok {
-		f.unreadFiles.update(h, func(u *unreadFile) {
-			if u.isStatted {
-				st = fuse.EINVAL
-			}
-		})
-	}
-	return 0, st
-}
-
 // noteLockRequest stops tracking a descriptor that turns out to be for a lock.
 func (f *FS) noteLockRequest(fh uint64) {
 	if f.unreadFiles.isEmpty() {
 		return
 	}
-	if h, ok := f.handles.get(fh).(*handle); ok && f.unreadFiles.remove(h).sizedAt != 0 {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.endVersion()
+	if h, ok := f.handles.get(fh).(*handle); ok {
+		f.unreadFiles.remove(h)
 	}
 }
 
@@ -369,30 +311,25 @@ func (d dispatcher) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []by
 // Write also records the size that the kernel gives the file afterward.
 func (d dispatcher) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	if h, ok := d.handles.get(in.Fh).(*handle); ok && d.unreadFiles.has(h.ino) {
-		d.unreadFiles.noteSought(h.ino, in.Offset+uint64(len(data)))
-		h.outdateSizes(in.Pid)
+		d.unreadFiles.noteKernelSize(h.ino, in.Offset+uint64(len(data)))
+		d.unreadFiles.noteWrite(h.ino, in.Pid)
 	}
 	return d.FS.Write(cancel, in, data)
 }
 
 // Flush counts the close of a writer's descriptor as a write, because it may commit a truncation.
+// It also reports an empty copy; see empty_copies.go.
 func (d dispatcher) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if d.unreadFiles.isEmpty() {
 		return d.FS.Flush(cancel, in)
 	}
-	if h, ok := d.handles.get(in.Fh).(*handle); ok && h.lock.Mode().Writes() {
-		h.outdateSizes(in.Pid)
+	h, ok := d.handles.get(in.Fh).(*handle)
+	if ok && h.lock.Mode().Writes() && d.unreadFiles.has(h.ino) {
+		d.unreadFiles.noteWrite(h.ino, in.Pid)
 	}
-	return d.FS.Flush(cancel, in)
-}
-
-// outdateSizes lets a thread's process read what it has written through h, even through a descriptor
-// that it opened earlier.
-func (h *handle) outdateSizes(thread uint32) {
-	if !h.fs.unreadFiles.has(h.ino) {
-		return
+	st := d.FS.Flush(cancel, in)
+	if ok && st == fuse.OK && h.hasCopiedNothing(&in.InHeader) {
+		return fuse.Status(syscall.ESTALE)
 	}
-	h.fs.unreadFiles.updateProcess(h.ino, thread, func(_ *handle, u *unreadFile) {
-		u.sizedAt = min(u.sizedAt, h.fs.host.Now()-sizedTime)
-	})
+	return st
 }

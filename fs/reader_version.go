@@ -12,13 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// This file carries out what a read cursor decides; see package readcursor. It also ends a reader's
-// version if its process has asked for the latest state, by taking a lock or calling fsync(2).
-//
-// A request on the reader's own descriptor always ends the version. One on another descriptor ends
-// it only for a read that seeks back or follows EOF, which may be meant as a new look at the file.
-// A read that simply continues is never affected, or a server's threads would tear each other's
-// reads by taking unrelated locks.
+// This file carries out what a read cursor decides; see package readcursor.
 
 // reader is the state of a handle's reads. Its cursor stays empty in mount views that commit each
 // write immediately, because programs there expect the behavior of a local disk.
@@ -26,6 +20,8 @@ type reader struct {
 	cursor readcursor.Cursor
 	readAt time.Duration // Host.Now at the last read
 	memory memory.Share  // for the cursor's version
+
+	lastReads readRun // see ring_reads.go
 }
 
 // cursorRead describes a READ to the cursor. The caller must hold mu.
@@ -113,76 +109,41 @@ func (h *handle) endVersion() {
 // noteSync is called after a byte-range grant or an fsync(2) through the handle.
 func (h *handle) noteSync(pid uint32) {
 	h.fs.hostMounts.syncTimes.note(pid, h.fs.host.Now())
+	h.fs.unreadFiles.remove(h)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endVersion()
 }
 
-// endVersionIfSynced ends the version before a READ whose process has asked for the latest state
-// since the previous READ. That takes a look into /proc, but only if the result depends on it.
-func (h *handle) endVersionIfSynced(in *fuse.ReadIn) {
-	readAt, isOutdated := h.mayReadOutdated(in)
-	if !isOutdated {
+// endVersionForField ends the version before a READ that goes back into the previous one to get a
+// field. That takes a look into /proc, but only if the result depends on it.
+func (h *handle) endVersionForField(in *fuse.ReadIn) {
+	if !h.seeksBackIntoReplacedVersion(in) || h.seeksBackToReadOn(in) {
 		return
 	}
-	h.fs.park(&in.InHeader)
-	if h.fs.hasAskedForLatest(in.Pid, readAt) {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.endVersion()
-	}
-}
-
-// hasAskedForLatest reports whether a reading thread has asked for the latest state since the given
-// time. On a linearizable mount, pread(2) does so, because it is not how a shell reads its next line.
-func (f *FS) hasAskedForLatest(tid uint32, since time.Duration) bool {
-	pid := process.Tgid(tid)
-	if pid == 0 {
-		return false
-	}
-	if f.options.Linearizable && process.IsReadingAtOffset(tid) {
-		return true
-	}
-	return f.hostMounts.syncTimes.lastOf(pid) > since || f.holdsLockGrantedAfter(pid, since)
-}
-
-// mayReadOutdated reports whether a READ seeks back or follows EOF, and would not get the latest
-// value. It also returns the time of the previous READ.
-func (h *handle) mayReadOutdated(in *fuse.ReadIn) (readAt time.Duration, isOutdated bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if relation := h.relationOf(in); relation != readcursor.SeeksBack && relation != readcursor.FollowsEOF {
-		return 0, false
-	}
-	n := h.currentNode()
-	if n == nil {
-		return 0, false
-	}
-
-	latest := h.fs.rules.shownValue(n.Value, n.Invalid)
-	served, _ := h.work.reader.cursor.Serve(h.cursorRead(in), latest)
-	fresh, _ := readcursor.Cursor{}.Serve(h.cursorRead(in), latest)
-	return h.work.reader.readAt, !bytes.Equal(served, fresh)
+	h.endVersion()
 }
 
-// holdsLockGrantedAfter reports whether a process holds or has inherited a lock, on any of the
-// host's mounts, that was granted after the given time.
-//
-// A lock that it has released again does not count. Otherwise `echo done >>LOG` in the body of a
-// `while read` loop would move the loop to another version.
-func (f *FS) holdsLockGrantedAfter(pid uint32, since time.Duration) bool {
-	owner := f.host.OwnerOf(pid)
-	for file := range process.ReadReferences(pid) {
-		for _, mount := range f.hostMounts.all() {
-			if file.Dev != mount.dev {
-				continue
-			}
-			for _, h := range mount.handles.ofResource(mount.inoOf(file.Ino)) {
-				if h.lock.File == file && f.host.IsGrantedAfter(&h.lock, since) && owner.Has(h.holderDescriptor()) {
-					return true
-				}
-			}
-		}
+func (h *handle) seeksBackIntoReplacedVersion(in *fuse.ReadIn) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.relationOf(in) != readcursor.SeeksBack {
+		return false
 	}
-	return false
+	n := h.currentNode()
+	return n == nil || !bytes.HasPrefix(h.fs.rules.shownValue(n.Value, n.Invalid), h.work.reader.cursor.Version())
+}
+
+// seeksBackToReadOn reports whether a READ that starts within the previous one is at the descriptor's
+// position, as a shell's is. If the call is unknown, the size decides: a shell asks for another block.
+func (h *handle) seeksBackToReadOn(in *fuse.ReadIn) bool {
+	h.fs.park(&in.InHeader)
+	if call := process.ReadCallOf(in.Pid); call != process.UnknownRead {
+		return call == process.ReadAtPosition
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.work.reader.cursor.IsPassedBy(h.cursorRead(in))
 }

@@ -34,17 +34,6 @@ func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
 	return h.lockInfo(&l.entry, h.bootWallTime()), true
 }
 
-// IsGrantedAfter reports whether l holds a mode above NL, and got it after the given value of
-// [Host.Now].
-func (h *Host) IsGrantedAfter(l *Lock, since time.Duration) bool {
-	if mode := l.Mode(); mode == queue.None || mode == queue.NL {
-		return false
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return l.entry.IsHeld() && time.Duration(l.entry.Since) > since
-}
-
 // EachLockMode calls f with the granted mode, requested mode and token of each lock on a resource.
 // Locks on other hosts are included if those hosts have reported them, or after AskForHolders.
 //

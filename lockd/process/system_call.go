@@ -44,13 +44,6 @@ func IsAddingWatch(tid uint32) bool {
 	return slices.Contains(addWatchCalls[runtime.GOARCH], uint64(nr))
 }
 
-// IsReadingAtOffset reports whether a thread is in pread(2) or one of its variants. It returns false
-// if the thread cannot be inspected. The goroutine that reads the FUSE device must not call it.
-func IsReadingAtOffset(tid uint32) bool {
-	nr, _, _ := parseSystemCall(readCallerSyscall(tid))
-	return nr == unix.SYS_PREAD64 || nr == unix.SYS_PREADV || nr == unix.SYS_PREADV2
-}
-
 // A thread goes to sleep shortly after it sends a FUSE request. We wait at most sleepDelay for that
 // to happen, and check the thread every sleepPoll.
 const (

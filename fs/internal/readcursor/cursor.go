@@ -1,13 +1,12 @@
 // Package readcursor decides which version of a value each read of an open file gets. It does no
 // I/O, and keeps one rule of the manual's values.md:
 //
-//	A descriptor that reads on from where it stopped stays on its version, also after EOF, unless
-//	the new value only adds to it. So does one that reads by the size that it was given. Any other
-//	read gets the latest value.
+//	A descriptor that reads on stays on its version, also after EOF, unless the new value only adds
+//	to it. So does one that reads by the size that it was given. Any other read gets the latest value.
 //
-// A program that reads a value in several pieces therefore never mixes two values, and one that
-// reads a field by its offset never gets an old one. The daemon sees neither seeks nor the system
-// call that was used, so offsets and sizes are all that it can go by.
+// A read reads on if it starts after the start of the previous one, and no later than its end. A
+// program that reads a value in several pieces therefore never mixes two values, and one that reads
+// a field again and again gets the latest. Offsets and sizes are all that this package goes by.
 package readcursor
 
 import (
@@ -35,8 +34,8 @@ type Relation uint8
 const (
 	Unrelated Relation = iota
 	Continues          // it starts where the previous read stopped
-	// SeeksBack means that it starts at a line within the previous read, and reaches beyond that
-	// read. Shells and head(1) read a block, and then seek back to the end of its first line.
+	// SeeksBack means that it starts within the previous read, after its start. Shells and head(1)
+	// read a block, and then seek back to the first byte that they have not used.
 	SeeksBack
 	FollowsEOF // it asks again at the end, as buffered readers and tail -f do
 	// UsesSize means that it is the first read after the reader was given the size. If that read
@@ -65,13 +64,8 @@ func (c Cursor) isSized() bool { return c.version != nil && c.next == 0 }
 // Version returns the value that the cursor keeps in memory, or nil.
 func (c Cursor) Version() []byte { return c.version }
 
-// IsReplacedBy reports whether the reader has seen a version that is not the start of latest.
-func (c Cursor) IsReplacedBy(latest []byte) bool {
-	if c.isAtEOF {
-		return !c.lastSeen.IsStartOf(latest)
-	}
-	return !bytes.HasPrefix(latest, c.version)
-}
+// IsPassedBy reports whether a read reaches beyond the previous one.
+func (c Cursor) IsPassedBy(r Read) bool { return r.Offset+r.Size > c.next }
 
 // RelationOf classifies a read.
 func (c Cursor) RelationOf(r Read) Relation {
@@ -86,7 +80,7 @@ func (c Cursor) RelationOf(r Read) Relation {
 		return Unrelated
 	case r.Offset == c.next && !r.IsLinearizable:
 		return FollowsEOF
-	case c.isRestartOfLine(r):
+	case c.start < r.Offset && r.Offset < c.next && c.next <= uint64(len(c.version)):
 		return SeeksBack
 	}
 	return Unrelated
@@ -104,16 +98,6 @@ func (c Cursor) stepsBack(r Read) bool {
 // read the first block, it repeats that very read.
 func (c Cursor) startsOver(r Read) bool {
 	return c.readsBackward && r.Offset == 0 && (c.start > 0 || r.Size == c.next)
-}
-
-// isRestartOfLine also accepts lines that end with a NUL, which `read -d ""` is used for.
-func (c Cursor) isRestartOfLine(r Read) bool {
-	isWithinLastRead := c.start < r.Offset && r.Offset < c.next && c.next <= uint64(len(c.version))
-	if !isWithinLastRead || r.Offset+r.Size <= c.next {
-		return false
-	}
-	previous := c.version[r.Offset-1]
-	return previous == '\n' || previous == 0
 }
 
 // Serve returns the result of a read, and the cursor after it.

@@ -28,6 +28,8 @@ func TestVersions(t *testing.T) {
 			whole, {newList, at(4, block), "two\n"}, {newList, at(8, block), ""}},
 		"so does a loop over NUL-terminated names": {
 			{"a\x00b\x00", at(0, block), "a\x00b\x00"}, {newList, at(2, block), "b\x00"}},
+		"or over any other delimiter":      {whole, {newList, at(6, block), "o\n"}},
+		"or a count of bytes after a line": {whole, {newList, at(4, 2), "tw"}, {newList, at(6, block), "o\n"}},
 		"a buffered reader gets no tail of another value": {
 			whole, eof, {newList, at(8, block), ""}, {newList, at(8, block), ""}},
 		"nor one of a value that grows from empty": {
@@ -40,9 +42,8 @@ func TestVersions(t *testing.T) {
 			whole, eof, {newList, at(8, block), ""}, {newList + "3\n", at(8, block), "cond\n3\n"}},
 
 		"the start is the latest":               {whole, {newList, at(0, block), newList}},
-		"a field is the latest":                 {whole, {newList, at(1, 2), "ir"}},
-		"a field that is a line is the latest":  {whole, {newList, at(4, 4), "t\nse"}},
-		"the rest from mid-line is the latest":  {whole, {newList, at(6, block), "second\n"}},
+		"a repeated field is the latest":        {whole, {oldList, at(1, 2), "ne"}, {newList, at(1, 2), "ir"}},
+		"an earlier field is the latest":        {{oldList, at(4, 2), "tw"}, {newList, at(1, 2), "ir"}},
 		"a repeated offset is the latest":       {{oldList, at(4, block), "two\n"}, {newList, at(4, block), "t\nsecond\n"}},
 		"a line after EOF is the latest":        {whole, eof, {newList, at(4, block), "t\nsecond\n"}},
 		"an offset beyond the end is retried":   {{oldList, at(9, block), ""}, {newList, at(9, block), "ond\n"}},

@@ -1,0 +1,59 @@
+package fs
+
+import (
+	"slices"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// On recent kernels, a read through io_uring(7) does not advance the position of a file with
+// FOPEN_DIRECT_IO, just like a write (see ring_writes.go). A program that reads to the end would get
+// the same bytes forever, so the daemon refuses to repeat them.
+
+// readRun is the range that a handle's latest consecutive reads have returned.
+type readRun struct {
+	start, end uint64
+	// plainThread is known not to use a ring. It spares a program that polls a value the look into /proc.
+	plainThread uint32
+}
+
+func (r *readRun) add(offset uint64, length int) {
+	if offset != r.end {
+		r.start = offset
+	}
+	r.end = offset + uint64(length)
+}
+
+func (r *readRun) startsAt(offset uint64) bool { return offset == r.start && r.start < r.end }
+
+// isRepeatedRingRead reports whether io_uring reads at the file's position, and has just done so.
+func (h *handle) isRepeatedRingRead(in *fuse.ReadIn) bool {
+	h.mu.Lock()
+	run := h.ensureWork().reader.lastReads
+	h.mu.Unlock()
+	if isPageRead(in) || !run.startsAt(in.Offset) || in.Pid == run.plainThread {
+		return false
+	}
+
+	h.fs.park(&in.InHeader)
+	if process.ReadCallOf(in.Pid) == process.ReadThroughRing {
+		positions := process.PositionsIn(in.Pid, h.lock.File)
+		return len(positions) == 0 || slices.Contains(positions, in.Offset)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.work.reader.lastReads.plainThread = in.Pid
+	return false
+}
+
+// noteRead is called after a successful READ.
+func (h *handle) noteRead(in *fuse.ReadIn, length int) {
+	if isPageRead(in) {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ensureWork().reader.lastReads.add(in.Offset, length)
+}
