@@ -46,6 +46,15 @@ func (h *handle) trackUnreadFile(openFlags uint32) {
 	h.fs.kernel.DropSize(h.nodeID())
 }
 
+// noteChangeDuringOpen records whether the value has changed since an OPEN began. The kernel may
+// then have the size of a version that the descriptor has no record of.
+func (h *handle) noteChangeDuringOpen(before *state.View) {
+	after := h.fs.host.View()
+	if after != before && after.Node(h.ino) != before.Node(h.ino) {
+		h.fs.unreadFiles.doubtKernelSize(h)
+	}
+}
+
 // exportSizedVersion puts the cursor of an unread descriptor on the version whose size its reader
 // has, so that a reload hands it over.
 func (h *handle) exportSizedVersion() {
@@ -201,7 +210,8 @@ func (h *handle) refreshSizeForSeek(in *fuse.InHeader) {
 		h.fs.unreadFiles.noteKernelSize(h.ino, u.bytes)
 	}
 	hasOtherSize := func(v readcursor.Fingerprint) bool { return v.Length() != uint64(len(n.Value)) }
-	if n != nil && slices.ContainsFunc(h.fs.unreadFiles.sizesOf(h).described, hasOtherSize) {
+	known := h.fs.unreadFiles.sizesOf(h)
+	if n != nil && (known.doubtsKernelSize || slices.ContainsFunc(known.described, hasOtherSize)) {
 		h.fs.park(in)
 		h.fs.staleSizes.RefreshNow(h.nodeID()) // if this fails, checkSizedRead takes over
 	}

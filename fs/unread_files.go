@@ -37,6 +37,8 @@ type unreadDescriptor struct {
 	atOpen        readcursor.Fingerprint
 	isNonBlocking bool // opened with O_NONBLOCK
 
+	doubtsKernelSize bool // see noteChangeDuringOpen
+
 	// Its opener's process is looked up only when it is needed, because most descriptors are just
 	// locked. Until then, it is in unreadFile.unsorted.
 	unsorted *list.Element

@@ -168,11 +168,21 @@ func (t *unreadFiles) noteOwnReply(ino uint64, version readcursor.Fingerprint) {
 	}
 }
 
+func (t *unreadFiles) doubtKernelSize(h *handle) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d := t.descriptors[h]; d != nil {
+		d.doubtsKernelSize = true
+	}
+}
+
 // knownSizes is what the reader of a descriptor may know about the value's size.
 type knownSizes struct {
 	isStatted bool
 	described []readcursor.Fingerprint // the versions whose sizes it may have
 	version   []byte                   // the one whose size it most likely has, or nil
+
+	doubtsKernelSize bool // the kernel may have a size that described lacks
 
 	// isOutdated is set if its process has since written to the file, synced or taken a lock.
 	isOutdated bool
@@ -187,7 +197,7 @@ func (t *unreadFiles) sizesOf(h *handle) knownSizes {
 	if d == nil {
 		return knownSizes{}
 	}
-	known := knownSizes{isStatted: d.isStatted(), described: d.described()}
+	known := knownSizes{isStatted: d.isStatted(), described: d.described(), doubtsKernelSize: d.doubtsKernelSize}
 	if d.group == nil {
 		return known
 	}

@@ -31,9 +31,9 @@ var directHandlers = [opSetlkw + 1]directHandler{
 			}
 			return sizeOf[fuse.EntryOut](), fs.Lookup(nil, header(f.in[0]), name, castTo[fuse.EntryOut](body))
 		}},
-	opGetattr: {sizeOf[fuse.GetAttrIn](), sizeOf[fuse.AttrOut](), false,
+	opGetattr: {sizeOf[fuse.GetAttrIn](), sizeOf[fuse.AttrOut](), true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
-			return sizeOf[fuse.AttrOut](), fs.GetAttr(nil, castTo[fuse.GetAttrIn](f.in[0]), castTo[fuse.AttrOut](body))
+			return sizeOf[fuse.AttrOut](), fs.GetAttr(f.cancel, castTo[fuse.GetAttrIn](f.in[0]), castTo[fuse.AttrOut](body))
 		}},
 	opMknod: {sizeOf[fuse.MknodIn]() + 1, sizeOf[fuse.EntryOut](), true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {

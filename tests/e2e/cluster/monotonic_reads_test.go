@@ -55,15 +55,16 @@ var readMethods = map[string]func(f watchedFile, buf []byte) error{
 		return nil
 	},
 	"sendfile": func(f watchedFile, buf []byte) error {
-		target, err := unix.MemfdCreate("copy", unix.MFD_CLOEXEC)
-		if err != nil {
+		var pipe [2]int
+		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {
 			return err
 		}
-		defer unix.Close(target)
-		if _, err := unix.Sendfile(target, f.fd, new(int64), len(buf)); err != nil {
+		defer unix.Close(pipe[0])
+		defer unix.Close(pipe[1])
+		if _, err := unix.Sendfile(pipe[1], f.fd, new(int64), len(buf)); err != nil {
 			return err
 		}
-		_, err = unix.Pread(target, buf, 0)
+		_, err := unix.Read(pipe[0], buf)
 		return err
 	},
 }

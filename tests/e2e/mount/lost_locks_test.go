@@ -46,14 +46,14 @@ func TestLostLocks(t *testing.T) {
 	if out := flocked.MustExit(1, "cat <&9"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("read of a descriptor whose flock is lost: %s", out)
 	}
-	if out := plain.MustExit(1, "cat <&8"); !strings.Contains(out, "Input/output error") {
+	if out := plain.MustExit(1, "dd iflag=nonblock <&8"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("read without a lock after the lease: %s", out)
 	}
 	if out := plain.MustRun("stat -c %Z - <&8"); out != "0\n" { // so that no program trusts a cached copy
 		t.Errorf("ctime after the lease: %s", out)
 	}
-	if out := plain.MustExit(1, "cat $M/b"); !strings.Contains(out, "Input/output error") {
-		t.Errorf("cat after the lease: %s", out)
+	if out := plain.MustExit(1, "dd iflag=nonblock if=$M/b"); !strings.Contains(out, "Input/output error") {
+		t.Errorf("non-blocking read after the lease: %s", out)
 	}
 	if out := plain.MustExit(1, "touch $M/new"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("touch after the lease: %s", out)

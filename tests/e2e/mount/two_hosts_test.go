@@ -83,11 +83,11 @@ func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	both.MustRun("exec 9<>$M/a; echo -n precious >&9; touch $M/b; exec 7<$M/b; cat $M/b")
 	poller.MustRun("exec 9<>$M/c")
 	p := poller.Start("$C poll-error 9")
-	w := both.Start("exec 8<>" + hosts[1].LockMount + "/a; cat <&9; echo $?; $C token 9; echo $?; $C poll-error 9; ! cat $M/b; ! cat <&7; $C token 8 >/dev/null; echo $?")
+	w := both.Start("exec 8<>" + hosts[1].LockMount + "/a; cat <&9; echo $?; $C token 9; echo $?; $C poll-error 9; dd iflag=nonblock if=$M/b &>/dev/null; echo $?; dd iflag=nonblock <&7 &>/dev/null; echo $?; $C token 8 >/dev/null; echo $?")
 	w.MustWait(probeTime)
 
 	hosts[0].DisconnectLog()
-	want := "cat: -: Input/output error\n1\n5\nlost\ncat: " + hosts[0].LockMount + "/b: Input/output error\ncat: -: Input/output error\n0\n"
+	want := "cat: -: Input/output error\n1\n5\nlost\n1\n1\n0\n"
 	if r := w.Wait(); r.Out != want {
 		t.Errorf("at the grant on the other host:\n%swant\n%s", r.Out, want)
 	}

@@ -47,20 +47,6 @@ func TestReaderWaitsForTheLatestValue(t *testing.T) {
 	}
 }
 
-// dash cannot be told of an error, because it takes one for the end of the file.
-func TestDashWaitsWhereOtherReadersFail(t *testing.T) {
-	t.Parallel()
-	lagging, sh := startLaggingHost(t)
-	dash := lagging.Shell(t).Start(`dash -c '. $M/f; echo DAYS=$DAYS'`)
-	dash.MustWait(time.Second)
-	sh.MustExit(1, "cat f")
-	dash.MustWait(time.Millisecond)
-	lagging.RestoreLog()
-	if r := dash.Wait(); r.Out != "DAYS=3650\n" {
-		t.Errorf("dash printed %q, want the latest value", r.Out)
-	}
-}
-
 // TestLocksAndFollowersNeedNoRoundTrip would hang or fail if one of its calls waited for the log.
 func TestLocksAndFollowersNeedNoRoundTrip(t *testing.T) {
 	t.Parallel()

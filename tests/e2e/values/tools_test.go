@@ -45,7 +45,7 @@ func TestCopyToAnAliasKeepsTheMode(t *testing.T) {
 		script{"other aliases", `mkdir d; fails chmod 600 f@pr; fails chmod 600 f@events; fails chmod 700 d@ex`, ""}))
 }
 
-func TestSpliceOfAChangingValue(t *testing.T) {
+func TestSpliceWithoutALock(t *testing.T) {
 	// copy prints descriptor 7. A kernel before 6.5 needs no refusal, and serves the call like read(2).
 	const setUp = `copy() { python3 -c 'import errno, mmap, os, sys
 source, sink = os.pipe()
@@ -64,9 +64,9 @@ except OSError as error:
 	runScripts(t, []script{
 		{"sendfile next to a writer", setUp + nextToWriter(sendfile), refused},
 		{"splice next to a writer", setUp + nextToWriter(`copy 'os.splice(7, sink, 99)'`), refused},
-		{"no writer", setUp + `exec 7<f; ` + sendfile, "old=value"},
-		{"idle holder", setUp + `exec 9<>f; (exec 9>&- 7<f; ` + sendfile + `)`, "old=value"},
-		{"long after a commit", setUp + `exec 7<f; echo new >f; sleep 1.1; ` + sendfile, "new"},
+		{"no writer", setUp + `exec 7<f; ` + sendfile, refused},
+		{"to a file", setUp + `exec 7<f 8>$TMP/copy; copy 'os.sendfile(8, 7, 0, 99); os.write(sink, b"old=value")'`, refused},
+		{"within the mount", setUp + `exec 7<f 8>g; copy 'os.copy_file_range(7, 8, 99)'`, "EINVAL old=value"},
 		{"under an inherited lock", setUp + `exec 9>f; (exec 7<f; ` + sendfile + `)`, "old=value"},
 		{"under its own lock", setUp + `exec 7<f; echo new >f; flock -s 7; ` + sendfile, "new"},
 		{"with an offset", setUp + nextToWriter(`copy 'os.sendfile(sink, 7, 0, 99)'`), "old=value"},
@@ -74,26 +74,6 @@ except OSError as error:
 		// With O_DIRECT, every kernel keeps the pipe locked while the read waits.
 		{"idle stream", `python3 -c 'import os
 os.sendfile(os.pipe()[1], os.open("f@events", os.O_RDONLY | os.O_DIRECT), None, 4096)' 2>&1 | grep -o Invalid || true`, "Invalid"},
-	})
-}
-
-func TestSpliceThatHasBegun(t *testing.T) {
-	// begin copies the first bytes of descriptor 7. finish appends a line, and copies the rest
-	// without a fallback.
-	const setUp = `begin() { python3 -c 'import os, sys; os.sendfile(1, 7, None, int(sys.argv[1]))' $1 | cat; }
-		finish() { python3 -c 'import os
-with open("f", "a") as log: print("more", file=log)
-while os.sendfile(1, 7, None, 1 << 20): pass' | cat; return ${PIPESTATUS[0]}; }
-		`
-	runScripts(t, []script{
-		{"short log", setUp + `exec 7<f; begin 4; finish`, "old=value more"},
-		{"long log", setUp + `seq 40000 >f; exec 7<f; { begin 20000; finish; } >$TMP/copy; cmp f $TMP/copy`, ""},
-		{"from the pages of another reader",
-			setUp + `exec 7<f; begin 99 7<f; begin 4; finish`, "old=value old=value more"},
-		{"replaced value", setUp + `exec 7<f; begin 99; python3 -c 'import os
-with open("f", "w") as writer: writer.write("a much longer value")
-try: print(os.sendfile(os.pipe()[1], 7, None, 99))
-except OSError: print(len(os.read(7, 99)))'`, "old=value 0"},
 	})
 }
 

@@ -155,20 +155,25 @@ func mapFile(p *interpreter, a []string) (string, error) {
 	return text, unix.Munmap(b)
 }
 
+// sendfile goes through a pipe, because a copy to a regular file needs a lock.
 func sendfile(p *interpreter, a []string) (string, error) {
-	target, err := unix.MemfdCreate("copy", unix.MFD_CLOEXEC)
-	if err != nil {
+	const limit = 1 << 20
+	var pipe [2]int
+	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
 		return "", err
 	}
-	defer unix.Close(target)
+	defer unix.Close(pipe[0])
+	defer unix.Close(pipe[1])
+	if _, err := unix.FcntlInt(uintptr(pipe[1]), unix.F_SETPIPE_SZ, limit); err != nil {
+		return "", err
+	}
 
-	var offset int64
-	n, err := unix.Sendfile(target, p.fd(a[0]), &offset, 1<<20)
+	n, err := unix.Sendfile(pipe[1], p.fd(a[0]), new(int64), limit)
 	if err != nil {
 		return "", err
 	}
 	b := make([]byte, n)
-	_, err = unix.Pread(target, b, 0)
+	_, err = unix.Read(pipe[0], b)
 	return Quote(b), err
 }
 
