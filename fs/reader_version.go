@@ -136,14 +136,17 @@ func (h *handle) seeksBackIntoReplacedVersion(in *fuse.ReadIn) bool {
 	return n == nil || !bytes.HasPrefix(h.fs.rules.shownValue(n.Value, n.Invalid), h.work.reader.cursor.Version())
 }
 
-// seeksBackToReadOn reports whether a READ that starts within the previous one is at the descriptor's
-// position, as a shell's is. If the call is unknown, the size decides: a shell asks for another block.
+// seeksBackToReadOn reports whether a READ that starts within the previous one is a shell's. A shell
+// uses read(2), and asks for another block, or for some bytes after the line that it has consumed.
 func (h *handle) seeksBackToReadOn(in *fuse.ReadIn) bool {
-	h.fs.park(&in.InHeader)
-	if call := process.ReadCallOf(in.Pid); call != process.UnknownRead {
-		return call == process.ReadAtPosition
-	}
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.work.reader.cursor.IsPassedBy(h.cursorRead(in))
+	cursor, read := h.work.reader.cursor, h.cursorRead(in)
+	h.mu.Unlock()
+	isBlock := cursor.IsPassedBy(read)
+	if !isBlock && !cursor.StartsLine(read) {
+		return false
+	}
+	h.fs.park(&in.InHeader)
+	call := process.ReadCallOf(in.Pid)
+	return call == process.ReadAtPosition || (call == process.UnknownRead && isBlock)
 }

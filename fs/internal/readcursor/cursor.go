@@ -67,6 +67,15 @@ func (c Cursor) Version() []byte { return c.version }
 // IsPassedBy reports whether a read reaches beyond the previous one.
 func (c Cursor) IsPassedBy(r Read) bool { return r.Offset+r.Size > c.next }
 
+// StartsLine reports whether a read starts just after a newline or a NUL of the version.
+func (c Cursor) StartsLine(r Read) bool {
+	if r.Offset == 0 || r.Offset > uint64(len(c.version)) {
+		return false
+	}
+	previous := c.version[r.Offset-1]
+	return previous == '\n' || previous == 0
+}
+
 // RelationOf classifies a read.
 func (c Cursor) RelationOf(r Read) Relation {
 	switch {

@@ -45,7 +45,7 @@ func TestCopyToAnAliasKeepsTheMode(t *testing.T) {
 		script{"other aliases", `mkdir d; fails chmod 600 f@pr; fails chmod 600 f@events; fails chmod 700 d@ex`, ""}))
 }
 
-func TestSpliceWithoutALock(t *testing.T) {
+func TestSpliceOfAChangingValue(t *testing.T) {
 	// copy prints descriptor 7. A kernel before 6.5 needs no refusal, and serves the call like read(2).
 	const setUp = `copy() { python3 -c 'import errno, mmap, os, sys
 source, sink = os.pipe()

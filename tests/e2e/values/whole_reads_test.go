@@ -48,6 +48,7 @@ for number in 111, 222, 333:
 	runScripts(t, []script{
 		field("pread after the whole value", "os.read(fd, 99); read = lambda: os.pread(fd, 2, 1)"),
 		field("pread of the rest", "os.read(fd, 99); read = lambda: os.pread(fd, 99, 1)"),
+		field("seek after the whole value", "os.read(fd, 99); read = lambda: os.lseek(fd, 1, os.SEEK_SET) and os.read(fd, 2)"),
 		field("seek again and again", "read = lambda: os.lseek(fd, 1, os.SEEK_SET) and os.read(fd, 2); read()"),
 	})
 }
