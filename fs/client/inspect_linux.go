@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"io"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -27,7 +29,22 @@ func (d *keyDirectory) isLocked(ctx context.Context, name string) (bool, error) 
 
 // readValue implements keySource.
 func (d *keyDirectory) readValue(ctx context.Context, name string) ([]byte, error) {
-	return d.inspect(ctx, func() ([]byte, error) { return readFile(filepath.Join(d.path, name)) })
+	return d.inspect(ctx, func() ([]byte, error) { return readLatestValue(filepath.Join(d.path, name)) })
+}
+
+// readLatestValue fails with EIO in an outage, where a blocking read(2) would wait. It does not
+// open the file with O_NONBLOCK, because that would get this host's copy.
+func readLatestValue(name string) ([]byte, error) {
+	fd, err := lockfile.OpenExisting(name, 0)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), name)
+	defer file.Close()
+	if err := unix.SetNonblock(fd, true); err != nil {
+		return nil, err
+	}
+	return io.ReadAll(file)
 }
 
 // readUnlockedValue returns this host's copy of a value. Unlike read(2), it does not wait for the

@@ -64,7 +64,7 @@ install_basic_programs() {
 install_test_programs() {
 	install_basic_programs || return
 	apt_install make gcc libc6-dev git sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
-		util-linux perl ruby dash busybox zsh mksh bindfs curl jq vim rsync libglib2.0-bin \
+		util-linux perl ruby dash busybox zsh ksh mksh bindfs curl jq vim rsync libglib2.0-bin \
 		python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet \
 		python3-fastapi python3-uvicorn || return
 	apt_install default-jdk-headless junit5 libc-l10n || return

@@ -34,6 +34,21 @@ var intendedDifferences = []intendedDifference{
 		example: `{ echo new; sh -c 'kill $$'; } >f; cat f`,
 		want:    "new",
 	},
+	{
+		name:    "a short read after a line stays on its version",
+		mounts:  lockMounts,
+		steps:   []traits{readsOn | readsFromStart, replaces, readsField},
+		example: `read -r line <&3; echo something else >f; dd bs=3 count=1 status=none <&3`,
+		want:    "two",
+	},
+	{
+		name:      "sendfile cannot read under NL next to a writer",
+		mounts:    lockMounts,
+		steps:     []traits{replaces | appends, usesAlias},
+		sparesGNU: true,
+		example:   `exec 9<>f; (exec 9>&-; busybox cat f@nl) || echo refused`,
+		want:      "refused",
+	},
 }
 
 var lockMounts = []mount{{view: "lock"}, {view: "lock", isLinearizable: true}}

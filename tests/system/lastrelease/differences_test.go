@@ -46,6 +46,22 @@ var differences = []difference{
 		file:         "tests/e2e/cli/testdata/services.txtar",
 		replacements: map[string]string{`"since":"[^"]+"/…/g'`: `"since":"[^"]+"/…/g; s/\\ufffd/�/'`},
 	},
+	{
+		test: "TestLostLocks", reason: "a blocking first read waits for a quorum",
+		file: "tests/e2e/mount/lost_locks_test.go",
+		replacements: map[string]string{
+			`plain.MustExit(1, "cat <&8")`:  `plain.MustExit(1, "dd iflag=nonblock <&8")`,
+			`plain.MustExit(1, "cat $M/b")`: `plain.MustExit(1, "dd iflag=nonblock if=$M/b")`,
+		},
+	},
+	{
+		test: "TestDisconnectedHostLosesItsLocks", reason: "a blocking first read waits for a quorum",
+		file: "tests/e2e/mount/two_hosts_test.go",
+		replacements: map[string]string{
+			"! cat $M/b; ! cat <&7;": "! dd iflag=nonblock if=$M/b &>/dev/null && ! dd iflag=nonblock <&7 &>/dev/null &&",
+			`cat: " + hosts[0].LockMount + "/b: Input/output error\ncat: -: Input/output error\n`: "",
+		},
+	},
 	setEphemeral("TestScripts/key_names_checked", "cli/testdata/key_names_checked.txtar",
 		": <$M/kept/.lock@nl,ephemeral=0", "setfattr -n user.lockfs.ephemeral -v 0 $M/kept; : <$M/kept/.lock@nl,ephemeral=keys"),
 	setEphemeral("the tests of alias options", "apps/alias_options_test.go",
@@ -80,6 +96,9 @@ func (d *Daemon) PrepareOldCluster(uint32) { d.t.Skip("a daemon serves no progra
 var obsoleteTests = map[string][]string{
 	"they need a daemon or a package of 0.12": {
 		"TestPackagesRefuseAnIncompleteUpgrade", "TestPackageOfTheLastReleaseSharesADirectory",
+	},
+	"they expect a rule for readers that gave wrong values": {
+		"TestDashWaitsWhereOtherReadersFail", "TestSyncingEndsAReadersVersion", "TestSpliceOfAChangingValue", "TestSpliceThatHasBegun",
 	},
 	"they test the alias options of 0.12's packages": {
 		"TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral", "TestDaemonWarnsOnceOfADirectoryWithEmptyFiles",
