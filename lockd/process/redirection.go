@@ -14,7 +14,8 @@ import (
 //
 //   - If no child has ended yet, it is the one that is still running.
 //   - Otherwise, it is the last to end, provided that this was the only child or has added to the
-//     output. If not, it was a helper, and the opener's close ends the command normally.
+//     output, and that no other still has the file. If not, it was a helper, and the opener's close
+//     ends the command normally.
 //
 // The zero value is ready to use.
 type Redirection struct {
@@ -128,7 +129,7 @@ func (r *Redirection) noteCloseOfCommand(c Close, d Descriptor, command uint32) 
 		return r.endCommand(false)
 	}
 	if r.lastChild.PID != 0 {
-		return r.endCommand(r.lastChild.IsKilledCommand)
+		return r.endCommand(r.lastChild.IsKilledCommand && !hasRunningChild(command, d, r.lastChild.PID))
 	}
 	if child := findRunningChild(command, d); child != 0 {
 		r.command = child

@@ -141,6 +141,14 @@ func findRunningChild(parent uint32, d Descriptor) uint32 {
 	return candidate
 }
 
+// hasRunningChild reports whether another child than the one that has ended may still be writing to d.
+func hasRunningChild(parent uint32, d Descriptor, ended uint32) bool {
+	return slices.ContainsFunc(childrenOf(parent), func(child uint32) bool {
+		mayHaveFile := child != ended && MayHaveStartedSince(child, d.Opened)
+		return mayHaveFile && (accessOf(child, d.File) == lastingAccess || mayBeClosing(child))
+	})
+}
+
 // isInExec reports whether a thread is in the part of execve(2) that closes descriptors. Its new
 // address space has no code yet. Unlike most of /proc, statm can be read during that time.
 func isInExec(thread uint32) bool {

@@ -68,6 +68,15 @@ func TestWhatEndsARedirection(t *testing.T) {
 			dash -c 'sh -c "sh $TMP/child & read -r _ <$TMP/paused; kill \$\$" >g; true'; resume; cat g@pr`, ""},
 		{"pool of workers", `for i in {1..10}; do python3 -c 'import multiprocessing as m, sys
 with m.Pool(3) as pool: print(sum(pool.map(abs, [-1, -int(sys.argv[1])])))' $i >f; test $(<f) = $((i + 1)); done; valid f`, "valid=1"},
+		{"killed helper next to a running child", generatorSetUp + `python3 -c 'import os, subprocess
+with open("f", "w") as file:
+    helper = subprocess.Popen(["sleep", "600"], stdout=file)
+    child = subprocess.Popen(["sh", os.environ["TMP"] + "/generate"], stdout=file)
+    open(os.environ["TMP"] + "/paused").read()
+    helper.terminate()
+    helper.wait()
+with open(os.environ["TMP"] + "/resume", "w") as resume: resume.write("\n")
+child.wait()'` + check, "a b c valid=1"},
 		{"fork server that outlives its program", `python3 -c 'import multiprocessing as m
 with m.get_context("forkserver").Pool(2) as pool: print(sum(pool.map(abs, [-1, -2])))' >f` + check, "3 valid=1"},
 		{"shell with many descriptors", `for i in {1..500}; do exec {spare}</dev/null; done
