@@ -166,7 +166,7 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 
 	var isPermitted bool
 	switch n := v.Lookup(dir.Ino, file.Name); {
-	case n != nil && f.isLockLent(n.Ino, nil):
+	case n != nil && f.host.IsLent(n.Ino):
 		return nil, syscall.EBUSY
 	case n != nil:
 		part.Ino, isPermitted = n.Ino, f.permissions.OnFile(c, n, 0).Includes(needed)

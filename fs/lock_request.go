@@ -33,12 +33,6 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 		f.host.Release(l)
 		return syscall.EINVAL
 	}
-	// So may a scratch file have lent its lock, which is then what this request has got.
-	if err == nil && r.Mode != queue.NL && f.isLockLent(r.Ino, l) {
-		_ = f.host.EndPersistence(c, l)
-		f.host.Release(l)
-		return lockd.ErrBusy
-	}
 	return err
 }
 
@@ -156,8 +150,6 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 		return syscall.EACCES
 	case flags&ioc.Adopt == 0 && h.fs.checkKeyFile(h.fs.host.View().Node(h.ino)) != 0:
 		return syscall.EINVAL
-	case mode != queue.NL && h.fs.isLockLent(h.ino, &h.lock):
-		return lockd.ErrBusy
 	}
 	return nil
 }

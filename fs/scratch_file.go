@@ -10,9 +10,11 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
-	"github.com/lockfs/lockfs/fs/internal/scratch"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/scratch"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -41,9 +43,10 @@ func (s *scratchFile) resume() {
 	}
 }
 
-// noteBlocking is called when the lock blocks a request. It does not block.
+// noteBlocking is called when the lock blocks a request. It does not block. A new file waits for its
+// first update, because most are closed by then, and need not lend anything.
 func (s *scratchFile) noteBlocking() {
-	if s != nil && s.mayLend {
+	if s != nil && s.mayLend && !s.isScheduled.Load() {
 		go s.update()
 	}
 }
@@ -92,12 +95,11 @@ func (s *scratchFile) lend(c *lockd.Call) bool {
 	for range h.fs.pages.Cached(h.ino) {
 		return s.mark(c, false) // a store to a mapping cannot wait for the lock
 	}
-	// A request for the file itself would get the lock. The mark keeps out those that come later.
-	if host.IsAwaited(&h.lock) {
+	if host.IsAwaited(&h.lock) { // lending would make that request fail
 		s.mark(c, false)
 		return false
 	}
-	if !s.mark(c, true) || host.IsAwaited(&h.lock) {
+	if !s.mark(c, true) {
 		return false
 	}
 
@@ -105,6 +107,8 @@ func (s *scratchFile) lend(c *lockd.Call) bool {
 		return false
 	}
 	defer s.writes.Leave()
+	_ = h.commit(c) // convert reports a failure again
+	h.markValueInvalid(c)
 	h.setOwnMode(false) // so that it can still read
 	r := lockd.Request{Ino: h.ino, Mode: queue.NL}
 	err := h.convert(c, r, false)
@@ -153,9 +157,8 @@ func (s *scratchFile) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	h := s.handle
 	c := h.fs.call(&in.InHeader, cancel)
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		// If this fails, the page is refused like any other that has no lock.
-		if h.lock.Mode() == queue.NL && s.enter(c, false) == nil {
-			h.lockTurnstile.Leave()
+		if h.lock.Mode() == queue.NL {
+			return uint32(len(data)), status(h.commitMappedWrites(c, in, data), treeCall)
 		}
 		return h.writePages(cancel, in, data)
 	}
@@ -223,7 +226,7 @@ func (s *scratchFile) enter(c *lockd.Call, wait bool) error {
 		return nil
 	}
 
-	r := lockd.Request{Ino: h.ino, Mode: queue.EX}
+	r := lockd.Request{Ino: h.ino, Mode: queue.EX, IsOfLender: true}
 	if !wait {
 		r.Flags = queue.NoQueue
 	}
@@ -232,7 +235,44 @@ func (s *scratchFile) enter(c *lockd.Call, wait bool) error {
 		return err
 	}
 	h.setOwnMode(true)
+	s.clearInvalidMark(c)
 	return nil
+}
+
+// clearInvalidMark commits the value again, unless writes were discarded. If that fails, the value
+// stays invalid, which is safe.
+func (s *scratchFile) clearInvalidMark(c *lockd.Call) {
+	h := s.handle
+	h.lockAfterCommit(c)
+	done := h.startCommit()
+	defer done()
+	defer h.mu.Unlock()
+	if h.work.writeBufferState() != writebuffer.None {
+		return
+	}
+	_ = h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {
+		n := h.currentNode()
+		if n == nil {
+			return nil
+		}
+		whole := &statepb.Commit_Whole{Whole: current.Value}
+		return &statepb.Commit{Ino: h.ino, BaseGeneration: current.Generation, Mtime: &n.Mtime, Change: whole}
+	})
+}
+
+// noteClose takes back a lock that is lent, so that the close counts like that of any holder. If the
+// directory is still held, the value stays invalid.
+func (s *scratchFile) noteClose(in *fuse.InHeader) {
+	if s == nil {
+		return
+	}
+	h := s.handle
+	if h.lock.Mode() != queue.NL || !h.isHolder(in.Pid) || process.ExitOf(in.Pid).IsKilled {
+		return
+	}
+	if s.enter(h.fs.call(in, nil), false) == nil {
+		h.lockTurnstile.Leave()
+	}
 }
 
 // rename renames the file for the process that has created it. It commits first, so that the new

@@ -8,8 +8,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/pause"
-	"github.com/lockfs/lockfs/fs/internal/scratch"
-	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -26,7 +24,9 @@ import (
 //
 // The state grants a directory only if no other host has more than NL below it, so nothing short of
 // that conversion lets a commit through. The file must still not get a second holder, so the mark
-// says first that the lock is lent, and every host then refuses other requests for the file.
+// says first that the lock is lent, and every host then refuses other requests for the file. A
+// holder in NL cannot mark the value when it is killed, so the value is invalid for as long as the
+// lock is lent.
 //
 // A write-only file is output, as of cp(1). It lends nothing, because that would publish a part.
 
@@ -135,28 +135,4 @@ func (s *scratchFiles) restore(h *handle, x *ScratchHandover) {
 	file := &scratchFile{handle: h, mayLend: x.MayLend}
 	file.mayBeMarked.Store(x.MayBeMarked)
 	s.add(file)
-}
-
-// isLockLent reports whether ino is a scratch file whose lock is lent, and must not be granted to l.
-func (f *FS) isLockLent(ino uint64, l *lockd.Lock) bool {
-	v := f.host.View()
-	n := v.Node(ino)
-	if n == nil {
-		return false
-	}
-	mark, _ := scratch.MarkOf(v, n)
-	if !mark.IsLent {
-		return false
-	}
-	if mark.Session != f.host.Session() {
-		return true
-	}
-
-	// The lock that makes our own mark count may be l itself, so look for the descriptor.
-	for _, mount := range f.hostMounts.all() {
-		if file := mount.scratchFiles.find(ino); file != nil {
-			return &file.handle.lock != l
-		}
-	}
-	return false
 }

@@ -4,6 +4,7 @@ package lockd
 
 import (
 	"github.com/lockfs/lockfs/lockd/internal/holders"
+	"github.com/lockfs/lockfs/lockd/scratch"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -89,6 +90,9 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 		if c.Name == state.XattrFence {
 			h.guardAllLocks()
 			h.holders.ApplyOptOut(c.Ino)
+		}
+		if c.Name == scratch.Xattr {
+			h.refuseWaitersIfLent(c.Ino)
 		}
 	case state.SeqGap:
 		h.proposer.resendAll(c.Session)

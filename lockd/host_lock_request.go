@@ -44,6 +44,8 @@ type Request struct {
 	// wait cycle is presumed to be a deadlock. A cycle that includes the request is then broken
 	// only if no thread can release any of its locks.
 	IgnoresDeadlockWait bool
+	// IsOfLender is set if the holder of a scratch file takes back the lock that it has lent.
+	IsOfLender bool
 
 	process uint32 // see processOfCaller
 }
@@ -225,7 +227,7 @@ func (h *Host) checkRequest(l *Lock, r *Request) error {
 		return ErrFlags
 	case l.lost.Load():
 		return ErrLost
-	case l.entry.IsHeld() || l.wait != nil:
+	case l.entry.IsHeld() || l.wait != nil || h.isRefusedAsLent(r):
 		return ErrBusy
 	case h.phase == phaseRunning:
 		return h.checkPersistent(l, r)
@@ -242,7 +244,7 @@ func (h *Host) checkConversion(l *Lock, r *Request) error {
 		return ErrClosed
 	case l.lost.Load():
 		return ErrLost
-	case !l.entry.IsHeld() || l.wait != nil:
+	case !l.entry.IsHeld() || l.wait != nil || h.isRefusedAsLent(r):
 		return ErrBusy
 	case r.Flags.Check(l.entry.Mode, r.Mode) != nil:
 		return ErrFlags

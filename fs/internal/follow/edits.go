@@ -3,8 +3,8 @@ package follow
 import (
 	"time"
 
-	"github.com/lockfs/lockfs/fs/internal/scratch"
 	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/scratch"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

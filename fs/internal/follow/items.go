@@ -5,9 +5,9 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/permission"
-	"github.com/lockfs/lockfs/fs/internal/scratch"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/scratch"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

@@ -258,7 +258,60 @@ func TestScratchFileThatLendsItsLockGetsNoSecondHolder(t *testing.T) {
 	expect("ok")
 	other.await("lockfs watch --once /locks/s | grep -x 'x 12'")
 	editor.run("lockfs run /locks/s/x true")
-	other.prints("getfattr -d /locks/s/x 2>&1 | grep scratch || true; cat /locks/s/x@pr", "12")
+	other.prints("getfattr -n user.lockfs-scratch /locks/s/x 2>/dev/null || true; cat /locks/s/x@pr", "12")
+}
+
+// The asynchronous request waits behind that for the directory, so the lender cannot know of it.
+func TestRequestThatWaitsForALentScratchFileFails(t *testing.T) {
+	t.Parallel()
+	_, editor, other := startEditing(t)
+	python, expect := editor.startPython()
+	python(`f = os.open(d + "x", NEW | os.O_RDWR)`)
+	expect("ok")
+	editor.start("delay", "exec flock /locks/s/x true") // no lock is lent while this waits
+	editor.await("lockfs ls /locks/s | grep -q waiting")
+	other.start("commit", "lockfs commit /locks/s port=2; echo committed")
+	other.await("test $(lockfs ls /locks/s | grep -c waiting) = 2")
+	other.run("exec 9</locks/s/x@ex,async")
+	editor.run("kill ${pid[delay]}")
+
+	other.awaitOutput("commit", "committed")
+	other.await("lockfs ls /locks/s >listing && ! grep -q waiting listing")
+	other.fails("lockfs value 9 --set stolen")
+}
+
+func TestLentScratchFileIsValidOnlyIfItsWriterFinishes(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "getfattr")
+	_, editor, other := startEditing(t)
+	python, expect := editor.startPython()
+	describe := func(name string) string {
+		return "cat /locks/s/" + name + "@pr; getfattr --only-values -n user.lockfs.valid /locks/s/" + name + " 2>/dev/null"
+	}
+
+	t.Log("a store to a mapping is committed while the directory is held")
+	python(`import mmap; f = os.open(d + "x", NEW | os.O_RDWR); os.ftruncate(f, 5)`)
+	expect("ok")
+	other.start("backup", "exec lockfs run -s /locks/s sh -c 'echo started; exec sleep 1000'")
+	other.awaitOutput("backup", "started")
+	python(`m = mmap.mmap(f, 5); m[:] = b"whole"; m.flush(); m.close()`)
+	expect("ok")
+	other.prints("cat /locks/s/x", "whole")
+
+	t.Log("a copy is no scratch file")
+	editor.run("cp -a /locks/s /locks/copy")
+	other.run("echo new >/locks/copy/x; kill ${pid[backup]}; lockfs commit /locks/s port=2")
+	python(`os.close(f)`)
+	expect("ok")
+	other.await("flock /locks/s/x true")
+	other.prints(describe("x"), "whole1")
+
+	python(`f = os.open(d + "y", NEW | os.O_RDWR); os.write(f, b"half")`)
+	expect("ok")
+	other.run("lockfs commit /locks/s port=3")
+	python(`os.kill(os.getpid(), 9)`)
+	other.await("flock /locks/s/y true")
+	other.prints(describe("y"), "half0")
 }
 
 func TestCommitWaitsForAllButAScratchFile(t *testing.T) {

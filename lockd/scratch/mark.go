@@ -2,8 +2,9 @@
 // the open scratch file of a program, such as an editor's swap file. Package fs sets it; see
 // scratch_files.go there.
 //
-// The attribute names the host's session and the file. It counts only while that session has a lock
-// on the file, so one that a crash, a rename or a copy leaves behind means nothing.
+// The attribute has the host's session, and the file's number and name. It counts only while that
+// session has a lock on the file, so one that a crash, a rename or a copy leaves behind means
+// nothing.
 package scratch
 
 import (
@@ -30,8 +31,10 @@ func (m Mark) Encode(n *state.Node) []byte {
 	if m.IsLent {
 		use = "lent"
 	}
-	return []byte(strconv.FormatUint(m.Session, 10) + " " + use + " " + n.Name)
+	return []byte(strconv.FormatUint(m.Session, 10) + " " + use + " " + identityOf(n))
 }
+
+func identityOf(n *state.Node) string { return strconv.FormatUint(n.Ino, 10) + " " + n.Name }
 
 // MarkOf returns the mark of n, if it has one that counts.
 func MarkOf(v *state.View, n *state.Node) (_ Mark, isMarked bool) {
@@ -41,7 +44,7 @@ func MarkOf(v *state.View, n *state.Node) (_ Mark, isMarked bool) {
 	}
 	words := strings.SplitN(string(value), " ", 3)
 	session, err := strconv.ParseUint(words[0], 10, 64)
-	if err != nil || len(words) < 3 || words[2] != n.Name || v.HostLock(n.Ino, session) == queue.None {
+	if err != nil || len(words) < 3 || words[2] != identityOf(n) || v.HostLock(n.Ino, session) == queue.None {
 		return Mark{}, false
 	}
 	return Mark{Session: session, IsLent: words[1] == "lent"}, true
