@@ -5,10 +5,13 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/keyname"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -46,9 +49,23 @@ func (f *FS) checkKeyName(parent uint64, name string) syscall.Errno {
 	return syscall.EINVAL
 }
 
-// checkKeyFile is like checkKeyName for an existing node, which may be nil.
-func (f *FS) checkKeyFile(n *state.Node) syscall.Errno {
-	if n == nil || n.Dir {
+// checkNewKeyName is like checkKeyName for a file that the caller creates. It admits the hidden scratch
+// files of rsync and of editors, which stand for no key.
+func (f *FS) checkNewKeyName(h *fuse.InHeader, name string) syscall.Errno {
+	if strings.HasPrefix(name, ".") {
+		f.park(h)
+		flags, _ := process.OpenFlags(h.Pid)
+		if flags&(syscall.O_ACCMODE|syscall.O_EXCL) == syscall.O_RDWR|syscall.O_EXCL {
+			return 0
+		}
+	}
+	return f.checkKeyName(h.NodeId, name)
+}
+
+// checkKeyFile is like checkKeyName for a request of l on an existing file.
+func (f *FS) checkKeyFile(ino uint64, l *lockd.Lock) syscall.Errno {
+	n := f.host.View().Node(ino)
+	if n == nil || n.Dir || (strings.HasPrefix(n.Name, ".") && f.scratchFiles.isOfCreator(ino, l)) {
 		return 0
 	}
 	return f.checkKeyName(n.Parent, n.Name)

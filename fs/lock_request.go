@@ -28,7 +28,7 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
 	// An application may have claimed the name since checkRequest; see isMisnamedFileFree.
-	if err == nil && f.checkKeyFile(f.host.View().Node(r.Ino)) != 0 {
+	if err == nil && f.checkKeyFile(r.Ino, l) != 0 {
 		_ = f.host.EndPersistence(c, l) // if this fails, an orphan lock remains, as after any loss
 		f.host.Release(l)
 		return syscall.EINVAL
@@ -148,7 +148,7 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 		// A holder may always convert to a weaker mode.
 	case !h.mayLockAsReader(mode), flags&ioc.AltPR != 0 && !h.mayLockAsReader(queue.PR):
 		return syscall.EACCES
-	case flags&ioc.Adopt == 0 && h.fs.checkKeyFile(h.fs.host.View().Node(h.ino)) != 0:
+	case flags&ioc.Adopt == 0 && h.fs.checkKeyFile(h.ino, &h.lock) != 0:
 		return syscall.EINVAL
 	}
 	return nil

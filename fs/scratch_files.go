@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/pause"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -68,6 +69,16 @@ func (s *scratchFiles) takeCreation(ino uint64, thread uint32) bool {
 	}
 	*creation = exclusiveCreation{}
 	return true
+}
+
+// isOfCreator reports whether l is the lock of the open that has created a scratch file, or is doing so.
+func (s *scratchFiles) isOfCreator(ino uint64, l *lockd.Lock) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if file := s.byIno[ino]; file != nil {
+		return &file.handle.lock == l
+	}
+	return *s.creationOf(ino) == exclusiveCreation{ino: ino, thread: l.Opener}
 }
 
 // noteOpen adds the file of a new handle, if it is a scratch file. Ephemeral and fenced files are

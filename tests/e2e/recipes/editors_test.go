@@ -70,8 +70,23 @@ var savers = []string{
 
 func TestSavingASettingIsOneChange(t *testing.T) {
 	t.Parallel()
-	fixture.NeedPrograms(t, "vim", "perl", "gio", "rsync")
 	_, editor, other := startEditing(t)
+	checkSavers(t, editor, other)
+}
+
+// A package's watch_all sets its directory up for keys, where names are checked.
+func TestSavingAnApplicationsSettingIsOneChange(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "setfattr")
+	_, editor, other := startEditing(t)
+	editor.run("setfattr -n user.lockfs.ephemeral -v keys /locks/s")
+	editor.fails("cp /locks/s/host /locks/s/.env")
+	editor.fails("true 9<>/locks/s/.env")
+	checkSavers(t, editor, other)
+}
+
+func checkSavers(t *testing.T, editor, other *terminal) {
+	fixture.NeedPrograms(t, "vim", "perl", "gio", "rsync")
 	other.recordStates("states", "")
 	other.start("file", "exec lockfs watch /locks/s/host")
 	other.awaitOutput("file", "host db0")
