@@ -25,7 +25,7 @@ var corrections = []correction{
 	{
 		old:    `sh -c '{ echo KEEP_DAYS=3; sh -c "kill \$\$"; } > /locks/app.env'`,
 		new:    `sh -c '(set -e; echo KEEP_DAYS=3; sh -c "kill \$\$") > /locks/app.env'`,
-		reason: "A killed step does not discard the output of a function or a `{ …; }` group",
+		reason: "A killed step may not discard the output of a function or a `{ …; }` group",
 	},
 }
 
