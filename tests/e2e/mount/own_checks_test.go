@@ -42,7 +42,7 @@ func TestOwnChecksOfALostLockFail(t *testing.T) {
 	holder.MustReturn("0", "size parent")
 	holder.MustReturn("ok", "open again rdwr range")
 	mustAllReturn(t, holder, "ENOLCK", "lockw again w 1 1", "olockw again w 1 1")
-	shell.MustRun("test ! -e $M/open -a ! -e $M/dir/.lock -a -e $M/dir/file && stat $M/open")
+	shell.MustRun("test ! -e $M/open -a ! -e $M/dir/.lock -a -e $M/dir/file && env test -e $M/open")
 	mustAllReturn(t, stranger, "0", "size range", "fsize r", "size flock")
 	stranger.StartCall("lockw r w 0 1")
 	stranger.MustWait()

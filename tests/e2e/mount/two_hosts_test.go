@@ -151,7 +151,8 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	hosts[1].HoldLog()
 	a.MustRun("rm $M/d/goes; mv $M/d/moves $M/e/moved; echo longer value > $M/d/value; chmod 600 $M/d/mode; setfattr -n user.x -v new $M/d/mode")
 	a.MustRun("echo n > $M/d/new; mv $M/d/swap1 $M/t; mv $M/d/swap2 $M/d/swap1; mv $M/t $M/d/swap2; mkdir $M/f; rm -r $M/f")
-	if still := b.MustRun(look + "; true"); strings.Contains(still, "new") {
+	// cat(1) would wait for the log.
+	if still := b.MustRun(strings.Replace(look, "cat ", "dd iflag=nonblock if=", 1) + "; true"); strings.Contains(still, "new") {
 		t.Errorf("the host has received no entries, but shows\n%s", still)
 	}
 

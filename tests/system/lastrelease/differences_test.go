@@ -62,6 +62,16 @@ var differences = []difference{
 			`cat: " + hosts[0].LockMount + "/b: Input/output error\ncat: -: Input/output error\n`: "",
 		},
 	},
+	{
+		test: "TestSnapshotReplacesCachedState", reason: "a blocking first read waits for a quorum",
+		file:         "tests/e2e/mount/two_hosts_test.go",
+		replacements: map[string]string{`still := b.MustRun(look +`: `still := b.MustRun(strings.Replace(look, "cat ", "dd iflag=nonblock if=", 1) +`},
+	},
+	{
+		test: "TestOwnChecksOfALostLockFail", reason: "stat(1) fails without a lease",
+		file:         "tests/e2e/mount/own_checks_test.go",
+		replacements: map[string]string{"&& stat $M/open": "&& env test -e $M/open"},
+	},
 	setEphemeral("TestScripts/key_names_checked", "cli/testdata/key_names_checked.txtar",
 		": <$M/kept/.lock@nl,ephemeral=0", "setfattr -n user.lockfs.ephemeral -v 0 $M/kept; : <$M/kept/.lock@nl,ephemeral=keys"),
 	setEphemeral("the tests of alias options", "apps/alias_options_test.go",
@@ -100,6 +110,12 @@ var obsoleteTests = map[string][]string{
 	"they expect a rule for readers that gave wrong values": {
 		"TestDashWaitsWhereOtherReadersFail", "TestSyncingEndsAReadersVersion", "TestSpliceOfAChangingValue", "TestSpliceThatHasBegun",
 	},
+	"they expect any process that shares a redirection to delay or discard it": {
+		"TestRedirectionPublishesAllOrNothing", "TestWhatEndsARedirection", "TestRedirectionLastsThroughAReload",
+		"TestWritesAreCommittedOrMarked/killed_command_in_a_group", "TestWritesAreCommittedOrMarked/unlock_after_a_killed_child",
+		"TestValuesFollowTheModel",
+	},
+	"it expects inotify events after IN_IGNORED": {"TestWatcherHearsThatABusyMountIsGone"},
 	"they test the alias options of 0.12's packages": {
 		"TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral", "TestDaemonWarnsOnceOfADirectoryWithEmptyFiles",
 		"TestAliasMakesOnlyAnEmptyDirectoryEphemeral", "TestOlderSettingReplacesKeysOnlyIfNoValueIsLost",
