@@ -23,8 +23,9 @@ func (f *FS) watchForEmptyCopies(in *fuse.InHeader) {
 	}
 	ino := nodeid.Resource(in.NodeId)
 	n := f.host.View().Node(ino)
-	writer, isUncommitted := f.uncommittedSizeOf(in.NodeId, ino)
-	if !isUncommitted || writer.bytes != 0 || n == nil || len(n.Value) == 0 {
+	// Even a write that the daemon has answered raises the size only once the writer runs again.
+	_, isUncommitted := f.uncommittedSizeOf(in.NodeId, ino)
+	if !isUncommitted || n == nil || len(n.Value) == 0 {
 		return
 	}
 
