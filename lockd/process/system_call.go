@@ -2,6 +2,7 @@ package process
 
 import (
 	"bytes"
+	"cmp"
 	"os"
 	"runtime"
 	"slices"
@@ -44,28 +45,46 @@ func IsAddingWatch(tid uint32) bool {
 	return slices.Contains(addWatchCalls[runtime.GOARCH], uint64(nr))
 }
 
-// A thread goes to sleep shortly after it sends a FUSE request. We wait at most sleepDelay for that
-// to happen, and check the thread every sleepPoll.
+// A thread goes to sleep shortly after it sends a FUSE request, unless that is for read-ahead. We check
+// it every sleepPoll, for sleepDelay. On a busy machine, it may not get a CPU in that time, so we then
+// wait until it has run for sleepWork, or for maxSleepDelay.
 const (
-	sleepDelay = 20 * time.Millisecond
-	sleepPoll  = 50 * time.Microsecond
+	sleepPoll     = 50 * time.Microsecond
+	sleepDelay    = 20 * time.Millisecond
+	sleepWork     = time.Millisecond
+	maxSleepDelay = time.Second
 )
 
 // readCallerSyscall returns the fields of /proc/TID/syscall for a thread that is waiting for this
-// daemon, or nil if they cannot be read. It polls for up to sleepDelay, because the file contains
-// only "running" until the thread goes to sleep.
+// daemon, or nil if they cannot be read. It polls, because the file contains only "running" until the
+// thread goes to sleep.
 func readCallerSyscall(tid uint32) (words [][]byte) {
 	var path pathBuffer
 	buf := make([]byte, 256) // nine numbers of at most 18 characters
+	var workBefore time.Duration
 	for began := time.Now(); ; time.Sleep(sleepPoll) {
 		n, err := readFile(path.format(tid, "/syscall"), buf) // may block on exec_update_lock
 		if err != nil {
 			return nil
 		}
-		if isAsleep := bytes.IndexByte(buf[:n], ' ') >= 0; isAsleep || time.Since(began) > sleepDelay {
+		if isAsleep := bytes.IndexByte(buf[:n], ' ') >= 0; isAsleep {
 			return bytes.Fields(buf[:n])
 		}
+		if waited := time.Since(began); waited > sleepDelay {
+			work := cpuTimeOf(tid)
+			workBefore = cmp.Or(workBefore, work)
+			if work == 0 || work-workBefore > sleepWork || waited > maxSleepDelay {
+				return bytes.Fields(buf[:n])
+			}
+		}
 	}
+}
+
+// cpuTimeOf returns how long a thread has run, or 0 if that is unknown.
+func cpuTimeOf(tid uint32) time.Duration {
+	text, _ := ReadFileAt(unix.AT_FDCWD, processPath(tid, "/schedstat"))
+	nanoseconds, _ := parseNumber(text)
+	return time.Duration(nanoseconds)
 }
 
 // readSystemCall returns the number and the first two arguments of the system call in which a
