@@ -108,7 +108,7 @@ func (h *handle) endVersion() {
 
 // noteSync is called after a byte-range grant or an fsync(2) through the handle.
 func (h *handle) noteSync(pid uint32) {
-	h.fs.hostMounts.syncTimes.note(pid, h.fs.host.Now())
+	h.fs.hostMounts.noteSync(pid)
 	h.fs.unreadFiles.remove(h)
 	h.mu.Lock()
 	defer h.mu.Unlock()
