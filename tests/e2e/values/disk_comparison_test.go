@@ -15,8 +15,8 @@ import (
 )
 
 // These tests run generated commands with their output in a file, first on a local disk and then on a
-// mount. If a command exits with a status below 128, a reader must get at once what the disk has. If it
-// is killed, the old value must stay. Until it ends, a reader must get the old value.
+// mount. If a command exits with a status below 128, a reader must immediately get what the disk has.
+// If it is killed, the old value must stay. Until it ends, a reader must get the old value.
 
 func TestRedirectionsMatchADisk(t *testing.T) {
 	t.Parallel()
