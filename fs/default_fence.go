@@ -1,5 +1,5 @@
 // This file tells the default fence what programs do with their descriptors, which decides whether a
-// holder is terminated when it loses its lock. See package roster.
+// holder is terminated when it loses its lock. See package fencetable.
 
 package fs
 
@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // guardedFS observes the requests of a mount whose host has the default fence.
@@ -29,15 +29,15 @@ func (f *FS) withDefaultFence(served fuse.RawFileSystem) fuse.RawFileSystem {
 	return guardedFS{served, f}
 }
 
-// guardedHandle returns the handle with the given ID if it is in the roster, and otherwise nil.
+// guardedHandle returns the handle with the given ID if it is in the fence table, and otherwise nil.
 func (f *FS) guardedHandle(id uint64) *handle {
-	if h, ok := f.handles.get(id).(*handle); ok && h.lock.IsInRoster() {
+	if h, ok := f.handles.get(id).(*handle); ok && h.lock.IsInFenceTable() {
 		return h
 	}
 	return nil
 }
 
-// Open adds a descriptor to the roster before any process has it. It skips background opens, whose
+// Open adds a descriptor to the fence table before any process has it. It skips background opens, whose
 // programs must watch the descriptor to learn of the grant.
 func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if st := g.RawFileSystem.Open(cancel, in, out); st != fuse.OK {
@@ -48,22 +48,22 @@ func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenO
 		return fuse.OK
 	}
 
-	flags := [...]roster.Flags{roster.Readable, roster.Writable, roster.Readable | roster.Writable, 0}[in.Flags&syscall.O_ACCMODE]
-	isWatched := false
+	flags := [...]fencetable.Flags{fencetable.Readable, fencetable.Writable, fencetable.Readable | fencetable.Writable, 0}[in.Flags&syscall.O_ACCMODE]
+	hasListener := false
 	if nodeid.IsAlias(in.NodeId) {
 		a, _ := g.fs.aliases.Get(in.NodeId)
 		if a.Background {
 			return fuse.OK
 		}
-		flags |= roster.Alias
-		isWatched = a.FeedID != 0
-	} else if flags == roster.Writable && h.hasOwnMode() {
-		flags |= roster.GuardsValue
+		flags |= fencetable.Alias
+		hasListener = a.FeedID != 0
+	} else if flags == fencetable.Writable && h.hasOwnMode() {
+		flags |= fencetable.GuardsValue
 	}
-	g.fs.host.GuardDescriptor(&h.lock, flags, isWatched)
+	g.fs.host.GuardDescriptor(&h.lock, flags, hasListener)
 	h.lock.NoteResumed()
 
-	if !isWatched && h.isLost(0) { // lost before the guard could know of it
+	if !hasListener && h.isLost(0) { // lost before the guard could know of it
 		g.OpenFailed(in.NodeId, out.Fh)
 		return fuse.EIO
 	}
@@ -108,7 +108,7 @@ func mayBeOpener(h *handle, thread uint32) bool {
 
 func (g guardedFS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	if h := g.fs.guardedHandle(in.Fh); h != nil {
-		h.lock.SetUse(roster.Written)
+		h.lock.SetUse(fencetable.Written)
 	}
 	return g.RawFileSystem.Write(cancel, in, data)
 }
@@ -133,9 +133,9 @@ func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Statu
 	}
 
 	h.lock.SetRequester(in.Pid)
-	h.lock.ClearUse(roster.GuardsValue)
-	h.lock.SetUse(roster.Waiting)
-	defer h.lock.ClearUse(roster.Waiting)
+	h.lock.ClearUse(fencetable.GuardsValue)
+	h.lock.SetUse(fencetable.Waiting)
+	defer h.lock.ClearUse(fencetable.Waiting)
 	if in.Pid == h.lock.Opener {
 		defer h.lock.NoteResumed()
 	}
@@ -154,7 +154,7 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 
 	if r.Write {
 		r.OFD = process.WaitsForOFD(in.Pid)
-		h.lock.ClearUse(roster.GuardsValue)
+		h.lock.ClearUse(fencetable.GuardsValue)
 	}
 	g.fs.host.GuardRange(&h.lock, h.ino, r)
 	_, err := h.checkRanges(in.Owner)
@@ -170,7 +170,7 @@ func (g guardedFS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byt
 	if h := g.fs.guardedHandle(in.Fh); h != nil {
 		switch in.Cmd {
 		case ioc.CmdRequest, ioc.CmdConvert, ioc.CmdNotice:
-			g.fs.host.AddWatcher(&h.lock, in.Pid)
+			g.fs.host.AddListener(&h.lock, in.Pid)
 		case ioc.CmdLease:
 			g.noteLeaseReader(h, in.Pid, payload)
 		}
@@ -183,22 +183,22 @@ func (g guardedFS) noteLeaseReader(h *handle, thread uint32, payload []byte) {
 	switch {
 	case err != nil:
 	case l.Grace == ioc.IgnoresLoss:
-		h.lock.SetUse(roster.IgnoresLoss)
+		h.lock.SetUse(fencetable.IgnoresLoss)
 	case l.Grace == ioc.NoGrace:
-		g.fs.host.RemoveWatcher(&h.lock, thread)
+		g.fs.host.RemoveListener(&h.lock, thread)
 	default:
-		g.fs.host.AddWatcher(&h.lock, thread)
+		g.fs.host.AddListener(&h.lock, thread)
 	}
 }
 
 // NotePriorityPoll implements [conn.PriorityObserver].
 func (f *FS) NotePriorityPoll(fh uint64, thread uint32) {
 	if h := f.guardedHandle(fh); h != nil {
-		f.host.AddWatcher(&h.lock, thread)
+		f.host.AddListener(&h.lock, thread)
 	}
 }
 
-// guardImportedHandles adds the descriptors to the roster that a daemon without the default fence has
+// guardImportedHandles adds the descriptors to the fence table that a daemon without the default fence has
 // handed over. That daemon did not record who watches a lock, so only flock(2) users are terminated.
 func (f *FS) guardImportedHandles() {
 	if !f.host.HasDefaultFence() {
@@ -206,12 +206,12 @@ func (f *FS) guardImportedHandles() {
 	}
 	for _, file := range f.handles.all() {
 		h, ok := file.(*handle)
-		if !ok || h.isPlaceholder() || h.isOfChannel() || h.lock.IsInRoster() {
+		if !ok || h.isPlaceholder() || h.isOfChannel() || h.lock.IsInFenceTable() {
 			continue
 		}
-		flags := roster.OpenerClosed
+		flags := fencetable.OpenerClosed
 		if h.hasOwnMode() || h.pollKey() != 0 {
-			flags |= roster.IgnoresLoss
+			flags |= fencetable.IgnoresLoss
 		}
 		f.host.GuardDescriptor(&h.lock, flags, false)
 	}

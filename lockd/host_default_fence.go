@@ -1,5 +1,5 @@
 // This file connects locks to the default fence, which terminates a holder that cannot notice a loss.
-// Package holders has the rules, and package roster the memory that the guard reads.
+// Package holders has the rules, and package fencetable the memory that the guard reads.
 
 package lockd
 
@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/internal/holders"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // DefaultGuard is implemented by a Guard that also enforces the default fence.
@@ -27,22 +27,22 @@ func (h *Host) HasDefaultFence() bool { return h.holders.HasDefaultFence() }
 func (h *Host) UnrecordedCount() uint64 { return h.holders.Unrecorded() }
 
 // GuardDescriptor puts l's current and future locks under the default fence, until ForgetDescriptor.
-// Call it before the open is answered, and check for a loss afterwards. Set isWatched if the process
+// Call it before the open is answered, and check for a loss afterwards. Set hasListener if the process
 // that requested the lock is going to be told of a loss.
-func (h *Host) GuardDescriptor(l *Lock, flags roster.Flags, isWatched bool) {
+func (h *Host) GuardDescriptor(l *Lock, flags fencetable.Flags, hasListener bool) {
 	opener := h.ProcessOf(l, l.Opener) // the thread may not last as long as its process
 	group := process.Group(opener)
 	h.mu.Lock()
 	defer h.unlock()
 	if l.hasPromisedToStop() {
-		flags |= roster.Promised
+		flags |= fencetable.Promised
 	}
-	h.holders.AddFile(&l.records, roster.Copy[roster.File]{Flags: flags, Data: roster.File{
-		ID: roster.FileID{Dev: l.File.Dev, Node: l.File.Ino, Opened: l.Opened}, UID: l.OpenerUID, Opener: opener, Group: group,
+	h.holders.AddFile(&l.records, fencetable.Copy[fencetable.File]{Flags: flags, Data: fencetable.File{
+		ID: fencetable.FileID{Dev: l.File.Dev, Node: l.File.Ino, Opened: l.Opened}, UID: l.OpenerUID, Opener: opener, Group: group,
 	}})
 	hasGrace := l.rare != nil && l.rare.grace != 0
-	if isWatched || hasGrace || l.entry.Task != 0 {
-		h.holders.AddWatcher(&l.records, l.tgid)
+	if hasListener || hasGrace || l.entry.Task != 0 {
+		h.holders.AddListener(&l.records, l.tgid)
 	}
 	h.guardLock(l)
 }
@@ -59,7 +59,7 @@ func (h *Host) RecordClose(l *Lock, thread uint32, isOpener bool) {
 		return
 	}
 	if isOpener {
-		file.Set(roster.OpenerClosed)
+		file.Set(fencetable.OpenerClosed)
 	}
 	now := boottime.Now()
 	file.Data.ClosedAt = now
@@ -93,7 +93,7 @@ func (h *Host) ForgetDescriptor(l *Lock) {
 	h.holders.RemoveFile(&l.records)
 }
 
-// guardLock brings the roster up to date after l's mode or persistence has changed. A persistent lock
+// guardLock brings the fence table up to date after l's mode or persistence has changed. A persistent lock
 // outlives a loss, so it has no next holder to protect.
 func (h *Host) guardLock(l *Lock) {
 	if l.records.File() == nil || l.Mode() == queue.None {
@@ -117,27 +117,27 @@ func (h *Host) guardAllLocks() {
 	h.holders.RecheckRanges()
 }
 
-// AddWatcher records that a thread's process would notice the loss of l. The default fence spares
+// AddListener records that a thread's process would notice the loss of l. The default fence spares
 // l's holders for as long as that process lives.
-func (h *Host) AddWatcher(l *Lock, thread uint32) {
+func (h *Host) AddListener(l *Lock, thread uint32) {
 	pid := h.ProcessOf(l, thread)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.holders.AddWatcher(&l.records, pid)
+	h.holders.AddListener(&l.records, pid)
 }
 
-// RemoveWatcher undoes AddWatcher.
-func (h *Host) RemoveWatcher(l *Lock, thread uint32) {
+// RemoveListener undoes AddListener.
+func (h *Host) RemoveListener(l *Lock, thread uint32) {
 	pid := h.ProcessOf(l, thread)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.holders.RemoveWatcher(&l.records, pid)
+	h.holders.RemoveListener(&l.records, pid)
 }
 
 // GuardRange records a byte range that was just granted through l's descriptor. It blocks while the
 // holders of lost ranges that it overlaps are terminated. Check for a loss afterwards.
 func (h *Host) GuardRange(l *Lock, ino uint64, r Range) {
-	span := roster.Span{Start: r.Start, End: r.End}
+	span := fencetable.Span{Start: r.Start, End: r.End}
 	if n := h.View().Node(ino); n != nil {
 		h.holders.EvictRangeConflicts(n, span, r.PID)
 	}
@@ -147,7 +147,7 @@ func (h *Host) GuardRange(l *Lock, ino uint64, r Range) {
 	}
 	held := holders.HeldLock{PID: r.PID, Since: h.Now(), Span: span}
 	if !r.OFD {
-		held.Flags = roster.OfProcess
+		held.Flags = fencetable.OfProcess
 	}
 	h.mu.Lock()
 	defer h.unlock()

@@ -162,7 +162,7 @@ func (h *Host) Export() Handover {
 		LastOrder:    h.lastOrder,
 		Leaving:      make(map[uint64][]LockHandover),
 		FencedRanges: h.holders.ExportRanges(),
-		Roster:       h.holders.ExportRoster(),
+		Roster:       h.holders.ExportTable(),
 		Members:      h.members.Export(),
 	}
 	h.session.exportTo(&x)

@@ -70,7 +70,7 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	h.members.Import(x.Members)
 	h.ranges.importFrom(&x)
 	h.holders.ImportRanges(x.FencedRanges)
-	h.holders.ImportRoster(x.Roster)
+	h.holders.ImportTable(x.Roster)
 	h.lastOrder = x.LastOrder
 
 	h.reload = newReloadState(x.Waits)

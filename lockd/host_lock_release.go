@@ -3,10 +3,10 @@
 package lockd
 
 import (
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/internal/holders"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // Release releases a lock, or withdraws its waiting request, and never blocks. A persistent lock
@@ -29,10 +29,10 @@ func (h *Host) Release(l *Lock) {
 	}
 
 	var end, endByDefault *holders.Termination
-	switch hold := h.holders.EndHold(&l.records); {
-	case hold != nil: // a holder that the guard is terminating has died, but others may be left
+	switch grant := h.holders.EndGrant(&l.records); {
+	case grant != nil: // a holder that the guard is terminating has died, but others may be left
 		endByDefault = h.startTermination(l)
-		endByDefault.AwaitGuard(hold)
+		endByDefault.AwaitGuard(grant)
 		endByDefault.NoteClosed()
 	case l.fencedHolder() != nil:
 		end = h.startTermination(l)
@@ -48,7 +48,7 @@ func (h *Host) Release(l *Lock) {
 		h.holders.Release(end)
 	}
 	if endByDefault != nil {
-		h.holders.Terminate(endByDefault, roster.SessionLost.String())
+		h.holders.Terminate(endByDefault, fencetable.SessionLost.String())
 	}
 	h.unlock()
 }
@@ -92,10 +92,10 @@ func (h *Host) markLost(l *Lock, n notice.Notice, why string) {
 		h.counts.HoldTimes.add(h.cfg.Now() - l.entry.Since)
 	}
 	var end *holders.Termination
-	hold := h.holders.LoseHold(&l.records, h.holders.CauseOf(why))
-	if hold != nil || l.isTerminatedOnLoss() || l.needsNoticeTime() {
+	grant := h.holders.LoseGrant(&l.records, h.holders.CauseOf(why))
+	if grant != nil || l.isTerminatedOnLoss() || l.needsNoticeTime() {
 		end = h.startTermination(l)
-		end.AwaitGuard(hold)
+		end.AwaitGuard(grant)
 	} else if l.entry.IsHeld() {
 		h.releaseOrOrphan(l)
 	}

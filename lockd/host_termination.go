@@ -7,8 +7,8 @@ package lockd
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/internal/holders"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // NoticeGrace is a special grace period. Its holder makes no promise to stop, and only wants to hear
@@ -46,9 +46,9 @@ func (h *Host) setGrace(l *Lock, grace time.Duration, isLeader bool) error {
 	l.ensureRare().grace = grace
 	l.rare.isLeader = isLeader
 	if l.hasPromisedToStop() {
-		l.SetUse(roster.Promised)
+		l.SetUse(fencetable.Promised)
 	} else {
-		l.ClearUse(roster.Promised)
+		l.ClearUse(fencetable.Promised)
 	}
 	if !wasAsked {
 		h.askToYield(l) // a drain may have begun since the grant

@@ -5,21 +5,21 @@ package lockd
 
 import (
 	"github.com/lockfs/lockfs/lockd/boottime"
-	"github.com/lockfs/lockfs/lockd/roster"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 )
 
-// IsInRoster reports whether Host.GuardDescriptor has been called, here or before a reload.
-func (l *Lock) IsInRoster() bool { return l.records.File() != nil }
+// IsInFenceTable reports whether Host.GuardDescriptor has been called, here or before a reload.
+func (l *Lock) IsInFenceTable() bool { return l.records.File() != nil }
 
 // SetUse sets flags of the descriptor's record.
-func (l *Lock) SetUse(flags roster.Flags) {
+func (l *Lock) SetUse(flags fencetable.Flags) {
 	if file := l.records.File(); file != nil {
 		file.Set(flags)
 	}
 }
 
 // ClearUse clears flags of the descriptor's record.
-func (l *Lock) ClearUse(flags roster.Flags) {
+func (l *Lock) ClearUse(flags fencetable.Flags) {
 	if file := l.records.File(); file != nil {
 		file.Clear(flags)
 	}

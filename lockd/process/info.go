@@ -49,7 +49,7 @@ func ReadInfo(tid uint32) (Info, error) {
 	if info.Tgid == 0 {
 		return Info{}, ErrGone
 	}
-	if info.Comm == WatcherThread {
+	if info.Comm == MonitorThread {
 		info.Comm = Comm(tid)
 	}
 	return info, nil
@@ -130,12 +130,12 @@ func Umask(tid uint32) (umask uint32, known bool) {
 	return uint32(mask), err == nil
 }
 
-// Comm returns the name of a thread, or "" if it has exited. For a thread named [WatcherThread], it
+// Comm returns the name of a thread, or "" if it has exited. For a thread named [MonitorThread], it
 // returns the name of the process instead. Go reuses threads, so one that has requested a lock may
 // later get that special name, which should not be shown as the holder's.
 func Comm(tid uint32) string {
 	comm := recentCommFiles.readName(tid)
-	if comm == WatcherThread {
+	if comm == MonitorThread {
 		return recentCommFiles.readName(Tgid(tid))
 	}
 	return comm

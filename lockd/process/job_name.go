@@ -14,10 +14,10 @@ import (
 // of an idle thread. This method needs no descriptor, so it works before the first request, and
 // also after the daemon is replaced.
 
-// WatcherThread is the name that `lockfs run` gives to an idle thread to mark its own process as a
+// MonitorThread is the name that `lockfs run` gives to an idle thread to mark its own process as a
 // mere supervisor. Such a process does no work under the lock. It can be spared when the holder's
 // processes are killed, so that it can report the command's death.
-const WatcherThread = "lockfs-watcher"
+const MonitorThread = "lockfs-watcher"
 
 const (
 	jobMark    = "/" // prefix of the thread name

@@ -68,7 +68,7 @@ func (c *Client) stopOverdueHolders() (next time.Duration) {
 // stopProcesses sends SIGSTOP to the given processes, their descendants and the members of the
 // given cgroups. It skips the PIDs listed in spared.
 func stopProcesses(processes []Process, cgroups []string, spared []int) {
-	trees := []*kill.Tree{{Spared: spared, SparesWatchers: true}}
+	trees := []*kill.Tree{{Spared: spared, SparesMonitors: true}}
 	isOpen := map[uint32]bool{}
 	for _, p := range processes {
 		if isOpen[p.PID] {
@@ -85,7 +85,7 @@ func stopProcesses(processes []Process, cgroups []string, spared []int) {
 
 	slices.Sort(cgroups)
 	for _, dir := range slices.Compact(cgroups) {
-		trees = append(trees, &kill.Tree{Cgroup: dir, Spared: spared, SparesWatchers: true})
+		trees = append(trees, &kill.Tree{Cgroup: dir, Spared: spared, SparesMonitors: true})
 	}
 	kill.Stop(trees...)
 	for _, t := range trees {

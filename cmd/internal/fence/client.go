@@ -162,7 +162,7 @@ func (c *Client) forget(id uint64) {
 
 // SetLeaseEnd implements lockd.Guard.
 func (c *Client) SetLeaseEnd(session uint64, end time.Duration) {
-	if shared := c.Roster(); shared != nil {
+	if shared := c.FenceTable(); shared != nil {
 		shared.LeaseEnd.Store(int64(end))
 	}
 	c.mu.Lock()

@@ -11,65 +11,65 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/roster"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 )
 
-type holdRecord = roster.Record[roster.Hold]
+type grantRecord = fencetable.Record[fencetable.Grant]
 
-// A defaultGuard is the daemon's end of the default fence. It owns the roster, and keeps a guard
+// A defaultGuard is the daemon's end of the default fence. It owns the fence table, and keeps a guard
 // process running for it.
 type defaultGuard struct {
 	config Config
 	log    *slog.Logger
-	file   *rosterFile
-	roster *roster.Roster
+	file   *tableFile
+	table  *fencetable.Table
 
 	mu      sync.Mutex
 	link    int // the socket to the guard process, or -1
 	pid     int // of the guard process, or 0
-	waiting map[*holdRecord]chan struct{}
+	waiting map[*grantRecord]chan struct{}
 }
 
 var _ lockd.DefaultGuard = (*Client)(nil)
 
-// EnableDefaultFence creates the roster, given the session TTL. It must be called before the client is
+// EnableDefaultFence creates the fence table, given the session TTL. It must be called before the client is
 // passed to a lock manager. If this daemon cannot see processes, the default fence stays off.
 func (c *Client) EnableDefaultFence(sessionTTL time.Duration) error {
 	if c.unsupportedErr == errOtherProc {
 		return nil
 	}
-	file, shared, err := createRoster(c.config.DataDir)
+	file, shared, err := createTable(c.config.DataDir)
 	if err != nil {
 		return err
 	}
-	g := &defaultGuard{config: c.config, log: c.config.Logger, file: file, roster: shared, link: -1, waiting: map[*holdRecord]chan struct{}{}}
-	g.roster.SessionTTL.Store(int64(sessionTTL))
+	g := &defaultGuard{config: c.config, log: c.config.Logger, file: file, table: shared, link: -1, waiting: map[*grantRecord]chan struct{}{}}
+	g.table.SessionTTL.Store(int64(sessionTTL))
 	c.defaultGuard = g
 	return nil
 }
 
-// Roster implements lockd.DefaultGuard.
-func (c *Client) Roster() *roster.Roster {
+// FenceTable implements lockd.DefaultGuard.
+func (c *Client) FenceTable() *fencetable.Table {
 	if c.defaultGuard == nil {
 		return nil
 	}
-	return c.defaultGuard.roster
+	return c.defaultGuard.table
 }
 
 // AwaitIdle implements lockd.DefaultGuard.
-func (c *Client) AwaitIdle(hold *holdRecord) <-chan struct{} {
+func (c *Client) AwaitIdle(grant *grantRecord) <-chan struct{} {
 	g := c.defaultGuard
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	idle := make(chan struct{})
-	if !hold.IsBusy() {
+	if !grant.IsBusy() {
 		close(idle)
 		return idle
 	}
-	if earlier := g.waiting[hold]; earlier != nil { // it has timed out, and the record was reused
+	if earlier := g.waiting[grant]; earlier != nil { // it has timed out, and the record was reused
 		close(earlier)
 	}
-	g.waiting[hold] = idle
+	g.waiting[grant] = idle
 	// If this fails, the guard has a wakeup pending, or its replacement looks anyway.
 	_ = unix.Sendto(g.link, []byte{0}, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
 	return idle
@@ -102,11 +102,11 @@ func (g *defaultGuard) startProcess(host string) (*os.Process, error) {
 	theirs := os.NewFile(uintptr(pair[1]), "link")
 	defer theirs.Close()
 
-	// Wakeups must go to the new socket before the guard first reads the roster.
+	// Wakeups must go to the new socket before the guard first reads the fence table.
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	process, err := guard.StartDefault(guard.DefaultOptions{
-		DataDir: g.config.DataDir, LogFormat: g.config.LogFormat, Host: host, Roster: g.file.File, RosterPath: g.file.path, Link: theirs,
+		DataDir: g.config.DataDir, LogFormat: g.config.LogFormat, Host: host, Table: g.file.File, TablePath: g.file.path, Link: theirs,
 	})
 	if err != nil {
 		unix.Close(pair[0])
@@ -148,14 +148,14 @@ func (g *defaultGuard) supervise(process *os.Process) error {
 	return fmt.Errorf("process %d: %v", process.Pid, state)
 }
 
-// closeIdle ends the waits for the holds that the guard has finished with.
+// closeIdle ends the waits for the grants that the guard has finished with.
 func (g *defaultGuard) closeIdle() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for hold, idle := range g.waiting {
-		if !hold.IsBusy() {
+	for grant, idle := range g.waiting {
+		if !grant.IsBusy() {
 			close(idle)
-			delete(g.waiting, hold)
+			delete(g.waiting, grant)
 		}
 	}
 }
@@ -169,23 +169,23 @@ type DefaultStatus struct {
 	Unreachable int
 }
 
-// DefaultStatus returns the status of this host's default fence. It reads the whole roster.
+// DefaultStatus returns the status of this host's default fence. It reads the whole fence table.
 func (c *Client) DefaultStatus() (s DefaultStatus) {
 	g := c.defaultGuard
 	if g == nil {
 		return s
 	}
 	uid := uint32(os.Geteuid())
-	unreachable := map[roster.FileID]bool{}
-	for file := range roster.All[roster.File](g.roster) {
+	unreachable := map[fencetable.FileID]bool{}
+	for file := range fencetable.All[fencetable.File](g.table) {
 		isTold := file.Data.WatchedAt != 0 || file.Flags.SparesHolders()
 		isOfOtherUser := uid != 0 && file.Data.UID != uid
 		if !isTold && (file.Data.Opener == 0 || isOfOtherUser) {
 			unreachable[file.Data.ID] = true
 		}
 	}
-	for hold := range roster.All[roster.Hold](g.roster) {
-		if unreachable[hold.Data.File] {
+	for grant := range fencetable.All[fencetable.Grant](g.table) {
+		if unreachable[grant.Data.File] {
 			s.Unreachable++
 		}
 	}

@@ -46,7 +46,7 @@ func (c *Client) Status() Status {
 	s.GuardPID = c.guardPID
 	s.WatchdogTimeout = c.watchdogTimeout
 	s.Counts = c.counts
-	if shared := c.Roster(); shared != nil {
+	if shared := c.FenceTable(); shared != nil {
 		s.Kills += shared.Kills.Load()
 	}
 	s.IsArmed = s.Capability == "reset" && c.countResetHolders() > 0

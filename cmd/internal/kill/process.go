@@ -22,7 +22,7 @@ type Process struct {
 	PID int
 	dir int // hiddenDir if the directory could not be opened, so that only the PID is known
 
-	isKnownWatcher bool // see isWatcher
+	isKnownMonitor bool // see isMonitor
 }
 
 const hiddenDir = -1

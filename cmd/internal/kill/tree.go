@@ -24,8 +24,8 @@ import (
 //     member's child is not enough
 //   - every process that was a member earlier
 //
-// PID 1, the processes in Spared, and their descendants are excluded. If SparesWatchers is set, a
-// process that has called [DeclareWatcher] is excluded too, but its children are not.
+// PID 1, the processes in Spared, and their descendants are excluded. If SparesMonitors is set, a
+// process that has called [DeclareMonitor] is excluded too, but its children are not.
 type Tree struct {
 	// Roots lists the processes at the top of the tree. They and their descendants are members. The
 	// caller remains responsible for closing these handles. If the calling process is listed, only
@@ -39,9 +39,9 @@ type Tree struct {
 	Cgroup string
 	// Spared lists PIDs that are excluded along with their descendants. PID 1 is always spared.
 	Spared []int
-	// SparesWatchers, if true, excludes from the tree any process that has called [DeclareWatcher].
+	// SparesMonitors, if true, excludes from the tree any process that has called [DeclareMonitor].
 	// The descendants of such a process are still members.
-	SparesWatchers bool
+	SparesMonitors bool
 
 	seen      map[int]*Process
 	cgroupErr error // from reading the cgroup in the last walk
@@ -222,7 +222,7 @@ func (w *treeWalk) visit(p *Process) {
 		return
 	}
 	w.visited[p.PID] = true
-	isMember = isMember && (!w.tree.SparesWatchers || !p.isWatcher())
+	isMember = isMember && (!w.tree.SparesMonitors || !p.isMonitor())
 	if w.before != nil && isMember {
 		w.before(p)
 	}

@@ -97,7 +97,7 @@ func (r *reaper) run() {
 	}
 
 	go r.supervisor.sendSignals(r.signals)
-	kill.DeclareWatcher()
+	kill.DeclareMonitor()
 	r.messages = r.supervisor.receive()
 	var losses <-chan loss
 	lose := func(lossCause) {}

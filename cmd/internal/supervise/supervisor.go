@@ -259,7 +259,7 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 				return false, s.job.startError(unix.Errno(m.number))
 			case m.kind == msgStarted:
 				s.command, signals = m.number, s.signals
-				kill.DeclareWatcher()
+				kill.DeclareMonitor()
 				// Without --on-blocking, leave the notices for the command, which shares the
 				// descriptor.
 				if s.job.OnBlocking != 0 {

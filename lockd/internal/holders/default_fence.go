@@ -1,5 +1,5 @@
 // This file is the daemon's part of the default fence, which terminates a holder that cannot notice
-// that its lock is lost. It keeps the roster up to date, and decides what a loss means for a holder.
+// that its lock is lost. It keeps the fence table up to date, and decides what a loss means for a holder.
 // The guard finds and terminates the processes.
 
 package holders
@@ -8,40 +8,40 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/roster"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // DefaultGuard is implemented by a Guard that also enforces the default fence.
 type DefaultGuard interface {
-	// Roster returns the memory that the guard shares, or nil if the default fence is off. It may
+	// FenceTable returns the memory that the guard shares, or nil if the default fence is off. It may
 	// already list the lost locks of an earlier daemon.
-	Roster() *roster.Roster
+	FenceTable() *fencetable.Table
 
-	// AwaitIdle tells the guard to look at the roster, and returns a channel that is closed once
+	// AwaitIdle tells the guard to look at the fence table, and returns a channel that is closed once
 	// the record is not busy. It does not block.
-	AwaitIdle(*HoldRecord) <-chan struct{}
+	AwaitIdle(*GrantRecord) <-chan struct{}
 }
 
 type (
-	FileRecord = roster.Record[roster.File]
-	HoldRecord = roster.Record[roster.Hold]
+	FileRecord  = fencetable.Record[fencetable.File]
+	GrantRecord = fencetable.Record[fencetable.Grant]
 )
 
-// An Entry links a descriptor, or an owner of byte ranges, to its records in the roster. The zero
+// An Entry links a descriptor, or an owner of byte ranges, to its records in the fence table. The zero
 // value has none.
 type Entry struct {
-	file atomic.Pointer[FileRecord]
-	hold *HoldRecord // guarded by the host's mutex; if it is Lost, it is in staleHolds too
+	file  atomic.Pointer[FileRecord]
+	grant *GrantRecord // guarded by the host's mutex; if it is Lost, it is in staleGrants too
 }
 
 // File returns the descriptor's record, or nil. It takes no mutex.
 func (e *Entry) File() *FileRecord { return e.file.Load() }
 
 // IsGuarded reports whether the descriptor has a lock that the default fence applies to.
-func (e *Entry) IsGuarded() bool { return e.hold != nil && !e.hold.Flags().Has(roster.Lost) }
+func (e *Entry) IsGuarded() bool { return e.grant != nil && !e.grant.Flags().Has(fencetable.Lost) }
 
 // A HeldLock describes a lock to the default fence.
 type HeldLock struct {
@@ -50,52 +50,52 @@ type HeldLock struct {
 	Token uint64
 	PID   uint32
 	Since time.Duration
-	Flags roster.Flags
-	Span  roster.Span // of byte ranges
+	Flags fencetable.Flags
+	Span  fencetable.Span // of byte ranges
 }
 
 // HasDefaultFence reports whether the default fence is on. It takes no mutex.
-func (r *Registry) HasDefaultFence() bool { return r.roster != nil }
+func (r *Registry) HasDefaultFence() bool { return r.table != nil }
 
 // AddFile records an open descriptor.
-func (r *Registry) AddFile(e *Entry, file roster.Copy[roster.File]) {
+func (r *Registry) AddFile(e *Entry, file fencetable.Copy[fencetable.File]) {
 	r.host.AssertHeld()
 	e.file.Store(addRecord(r, file))
 }
 
-// addRecord adds a record to the roster. It returns nil if there is no room.
-func addRecord[T roster.File | roster.Hold](r *Registry, c roster.Copy[T]) *roster.Record[T] {
-	record, err := roster.Add(r.roster, c)
+// addRecord adds a record to the fence table. It returns nil if there is no room.
+func addRecord[T fencetable.File | fencetable.Grant](r *Registry, c fencetable.Copy[T]) *fencetable.Record[T] {
+	record, err := fencetable.Add(r.table, c)
 	if err != nil && r.unrecorded.Add(1) == 1 {
 		r.host.WarnLater("the default fence misses some holders; make room in /dev/shm", "err", err)
 	}
 	return record
 }
 
-// Unrecorded returns how many records did not fit into the roster. It takes no mutex.
+// Unrecorded returns how many records did not fit into the fence table. It takes no mutex.
 func (r *Registry) Unrecorded() uint64 { return r.unrecorded.Load() }
 
 // RemoveFile removes the record of a descriptor that has been closed. It takes no mutex.
 func (r *Registry) RemoveFile(e *Entry) {
 	if file := e.file.Swap(nil); file != nil {
-		roster.Remove(r.roster, file)
+		fencetable.Remove(r.table, file)
 	}
 }
 
 // Disconnect handles a descriptor whose mount has ended. Processes still have it open, so its
-// records stay in the roster, and the close that follows does not affect them.
+// records stay in the fence table, and the close that follows does not affect them.
 func (r *Registry) Disconnect(e *Entry) {
 	r.host.AssertHeld()
 	if file := e.file.Swap(nil); file != nil {
-		file.Set(roster.Disconnected)
+		file.Set(fencetable.Disconnected)
 	}
-	if e.hold != nil && !e.IsGuarded() {
+	if e.grant != nil && !e.IsGuarded() {
 		r.stale.detach(e)
 	}
 }
 
-// AddWatcher records that a process would notice the loss of the descriptor's lock.
-func (r *Registry) AddWatcher(e *Entry, pid uint32) {
+// AddListener records that a process would notice the loss of the descriptor's lock.
+func (r *Registry) AddListener(e *Entry, pid uint32) {
 	r.host.AssertHeld()
 	file := e.File()
 	if file == nil {
@@ -109,15 +109,15 @@ func (r *Registry) AddWatcher(e *Entry, pid uint32) {
 	}
 }
 
-// RemoveWatcher undoes AddWatcher.
-func (r *Registry) RemoveWatcher(e *Entry, pid uint32) {
+// RemoveListener undoes AddListener.
+func (r *Registry) RemoveListener(e *Entry, pid uint32) {
 	r.host.AssertHeld()
 	file := e.File()
 	if file == nil {
 		return
 	}
-	for i, watcher := range file.Data.Watchers {
-		if watcher == pid {
+	for i, listener := range file.Data.Watchers {
+		if listener == pid {
 			file.Data.Watchers[i] = 0
 		}
 	}
@@ -133,47 +133,47 @@ func (r *Registry) Guard(e *Entry, l HeldLock) {
 	}
 	n := v.Node(l.Ino)
 	if n == nil || !v.HasDefaultFence(n, l.Mode) {
-		r.dropHold(e)
+		r.dropGrant(e)
 		return
 	}
 	if e.IsGuarded() {
-		e.hold.Data.Mode = l.Mode
-		e.hold.Data.Token = l.Token
+		e.grant.Data.Mode = l.Mode
+		e.grant.Data.Token = l.Token
 		return
 	}
 
-	r.dropHold(e)
-	e.hold = addRecord(r, roster.Copy[roster.Hold]{Flags: roster.Held | l.Flags, Data: roster.Hold{
+	r.dropGrant(e)
+	e.grant = addRecord(r, fencetable.Copy[fencetable.Grant]{Flags: fencetable.Held | l.Flags, Data: fencetable.Grant{
 		File: file.Data.ID, Name: nameOf(n), Parent: n.Parent, Token: l.Token, Since: l.Since, PID: l.PID, Mode: l.Mode,
 		Span: l.Span,
 	}})
 }
 
-// EndHold records that a descriptor has given up its lock. If the guard is already terminating the
-// holder, the lock must stay in force until it has finished. EndHold then returns the record, which
+// EndGrant records that a descriptor has given up its lock. If the guard is already terminating the
+// holder, the lock must stay in force until it has finished. EndGrant then returns the record, which
 // the caller must pass to Termination.AwaitGuard.
-func (r *Registry) EndHold(e *Entry) (terminating *HoldRecord) {
+func (r *Registry) EndGrant(e *Entry) (terminating *GrantRecord) {
 	r.host.AssertHeld()
-	hold := e.hold
+	grant := e.grant
 	switch {
-	case hold == nil:
+	case grant == nil:
 		return nil
 	case !e.IsGuarded():
 		r.forgetStale(e)
 		return nil
 	}
-	e.hold = nil
-	if hold.Clear(roster.Held).Has(roster.Terminating) {
-		return hold
+	e.grant = nil
+	if grant.Clear(fencetable.Held).Has(fencetable.Terminating) {
+		return grant
 	}
-	roster.Remove(r.roster, hold)
+	fencetable.Remove(r.table, grant)
 	return nil
 }
 
-// dropHold is like EndHold, for a lock that nobody needs to wait for.
-func (r *Registry) dropHold(e *Entry) {
-	if hold := r.EndHold(e); hold != nil {
-		roster.Remove(r.roster, hold) // the guard continues with the processes that it has found
+// dropGrant is like EndGrant, for a lock that nobody needs to wait for.
+func (r *Registry) dropGrant(e *Entry) {
+	if grant := r.EndGrant(e); grant != nil {
+		fencetable.Remove(r.table, grant) // the guard continues with the processes that it has found
 	}
 }
 
@@ -181,47 +181,47 @@ func (r *Registry) dropHold(e *Entry) {
 func (r *Registry) Spare(e *Entry, pid uint32) {
 	r.host.AssertHeld()
 	if e.IsGuarded() {
-		e.hold.Data.Revoker = pid
+		e.grant.Data.Revoker = pid
 	}
 }
 
-// LoseHold records that a descriptor's lock was taken away. If the next holder must wait for the
+// LoseGrant records that a descriptor's lock was taken away. If the next holder must wait for the
 // guard, it returns the record, which the caller must pass to Termination.AwaitGuard.
-func (r *Registry) LoseHold(e *Entry, cause roster.Cause) (due *HoldRecord) {
+func (r *Registry) LoseGrant(e *Entry, cause fencetable.Cause) (due *GrantRecord) {
 	r.host.AssertHeld()
 	if !e.IsGuarded() {
 		return nil
 	}
-	hold, file := e.hold, e.File()
-	isWatched := file != nil && hasLiveWatcher(file)
-	isSupervised := isWatched && file.Flags().Has(roster.Promised) && !hold.Flags().Has(roster.Ranges)
-	if file == nil || file.Flags().SparesHolders() || file.Data.Opener == 0 || (isWatched && !isSupervised) {
-		return r.EndHold(e)
+	grant, file := e.grant, e.File()
+	hasListener := file != nil && hasLiveListener(file)
+	isSupervised := hasListener && file.Flags().Has(fencetable.Promised) && !grant.Flags().Has(fencetable.Ranges)
+	if file == nil || file.Flags().SparesHolders() || file.Data.Opener == 0 || (hasListener && !isSupervised) {
+		return r.EndGrant(e)
 	}
 
-	leaseEnd, _ := r.roster.Lease()
-	hold.Data.Cause = cause
-	hold.Data.LostAt = min(r.host.Now(), leaseEnd)
-	if r.roster.IsAlone.Load() && !isSupervised {
-		hold.Set(roster.Lost)
-		r.stale.add(r.host.View(), hold, e)
+	leaseEnd, _ := r.table.Lease()
+	grant.Data.Cause = cause
+	grant.Data.LostAt = min(r.host.Now(), leaseEnd)
+	if r.table.IsAlone.Load() && !isSupervised {
+		grant.Set(fencetable.Lost)
+		r.stale.add(r.host.View(), grant, e)
 		return nil
 	}
 
-	flags := roster.Lost | roster.Due
+	flags := fencetable.Lost | fencetable.Due
 	switch {
 	case r.host.Session() == 0:
-		flags |= roster.Urgent
+		flags |= fencetable.Urgent
 	case isSupervised:
-		flags = roster.Lost | roster.Supervised
+		flags = fencetable.Lost | fencetable.Supervised
 	}
-	hold.Set(flags)
-	e.hold = nil
-	return hold
+	grant.Set(flags)
+	e.grant = nil
+	return grant
 }
 
-// hasLiveWatcher saves a call to the guard for most locks of the packages. It does not read /proc.
-func hasLiveWatcher(file *FileRecord) bool {
+// hasLiveListener saves a call to the guard for most locks of the packages. It does not read /proc.
+func hasLiveListener(file *FileRecord) bool {
 	return process.Exists(file.Data.Watchers[0]) || process.Exists(file.Data.Watchers[1])
 }
 
@@ -231,18 +231,18 @@ const supervisorSlack = 500 * time.Millisecond
 // awaitDefaultGuard waits until the guard has terminated a holder. It returns false if the timeout
 // fires first.
 func (r *Registry) awaitDefaultGuard(t *Termination, timeout <-chan time.Time) bool {
-	if t.hold.Flags().Has(roster.Supervised) {
+	if t.grant.Flags().Has(fencetable.Supervised) {
 		select {
 		case <-t.closed:
 		case <-r.cfg.Stopped:
 		case <-timeout:
 			return false
 		case <-time.After(t.grace + supervisorSlack):
-			t.hold.Set(roster.Due | roster.Urgent)
+			t.grant.Set(fencetable.Due | fencetable.Urgent)
 		}
 	}
 	select {
-	case <-r.defaultGuard.AwaitIdle(t.hold):
+	case <-r.defaultGuard.AwaitIdle(t.grant):
 	case <-r.cfg.Stopped:
 	case <-timeout:
 		return false
@@ -253,17 +253,17 @@ func (r *Registry) awaitDefaultGuard(t *Termination, timeout <-chan time.Time) b
 // NoteView tells the default fence about the latest view of the state.
 func (r *Registry) NoteView(v *state.View) {
 	r.host.AssertHeld()
-	if r.roster == nil || r.host.Session() == 0 {
+	if r.table == nil || r.host.Session() == 0 {
 		return
 	}
-	for _, hold := range r.unindexed {
-		r.stale.add(v, hold, nil)
+	for _, grant := range r.unindexed {
+		r.stale.add(v, grant, nil)
 	}
 	r.unindexed = nil
 
 	isAlone := v.HostCount() == 1
-	if isAlone != r.roster.IsAlone.Load() {
-		r.roster.IsAlone.Store(isAlone)
+	if isAlone != r.table.IsAlone.Load() {
+		r.table.IsAlone.Store(isAlone)
 	}
 	if !isAlone {
 		r.evictAll() // another host would not ask before it grants their locks
@@ -272,7 +272,7 @@ func (r *Registry) NoteView(v *state.View) {
 
 // Retire tells the guard that another daemon has taken over the holders.
 func (r *Registry) Retire() {
-	if r.roster != nil {
-		r.roster.IsRetired.Store(true)
+	if r.table != nil {
+		r.table.IsRetired.Store(true)
 	}
 }

@@ -1,20 +1,20 @@
-// This file carries the roster over a reload. Each daemon has a roster and a guard of its own.
+// This file carries the fence table over a reload. Each daemon has a fence table and a guard of its own.
 
 package holders
 
-import "github.com/lockfs/lockfs/lockd/roster"
+import "github.com/lockfs/lockfs/lockd/fencetable"
 
 // EntryHandover describes the records of one descriptor. The zero value means that it has none.
 type EntryHandover struct {
-	File *roster.Copy[roster.File]
-	Hold *roster.Copy[roster.Hold]
+	File *fencetable.Copy[fencetable.File]
+	Hold *fencetable.Copy[fencetable.Grant]
 }
 
-// RosterHandover describes the records that belong to no descriptor.
-type RosterHandover struct {
-	Writers      map[RangeOwner]roster.Copy[roster.Hold]
-	Disconnected []roster.Copy[roster.File]
-	Stale        []roster.Copy[roster.Hold]
+// TableHandover describes the records that belong to no descriptor.
+type TableHandover struct {
+	Writers      map[RangeOwner]fencetable.Copy[fencetable.Grant]
+	Disconnected []fencetable.Copy[fencetable.File]
+	Stale        []fencetable.Copy[fencetable.Grant]
 }
 
 // Export returns e's records, for ImportEntry in the new daemon.
@@ -22,21 +22,21 @@ func (e *Entry) Export() (x EntryHandover) {
 	if file := e.File(); file != nil {
 		x.File = new(file.Copy())
 	}
-	if e.hold != nil {
-		x.Hold = new(e.hold.Copy())
+	if e.grant != nil {
+		x.Hold = new(e.grant.Copy())
 	}
 	return x
 }
 
-// ImportEntry restores a descriptor's records. ImportRoster must have been called.
+// ImportEntry restores a descriptor's records. ImportTable must have been called.
 func (r *Registry) ImportEntry(e *Entry, x EntryHandover) {
 	r.host.AssertHeld()
-	if r.roster == nil || x.File == nil {
+	if r.table == nil || x.File == nil {
 		return
 	}
 	r.AddFile(e, *x.File)
 	if x.Hold != nil {
-		r.importHold(e, *x.Hold)
+		r.importGrant(e, *x.Hold)
 	}
 	for _, writer := range r.unlinkedWriters[x.File.Data.ID] {
 		writer.file.Store(e.File())
@@ -44,21 +44,21 @@ func (r *Registry) ImportEntry(e *Entry, x EntryHandover) {
 	delete(r.unlinkedWriters, x.File.Data.ID)
 }
 
-func (r *Registry) importHold(e *Entry, hold roster.Copy[roster.Hold]) {
-	hold.Flags &^= roster.Due | roster.Terminating // the previous guard finishes what it has begun
-	e.hold = addRecord(r, hold)
-	if e.hold != nil && !e.IsGuarded() {
-		r.stale.add(r.host.View(), e.hold, e)
+func (r *Registry) importGrant(e *Entry, grant fencetable.Copy[fencetable.Grant]) {
+	grant.Flags &^= fencetable.Due | fencetable.Terminating // the previous guard finishes what it has begun
+	e.grant = addRecord(r, grant)
+	if e.grant != nil && !e.IsGuarded() {
+		r.stale.add(r.host.View(), e.grant, e)
 	}
 }
 
-// ExportRoster returns the argument for ImportRoster in the new daemon.
-func (r *Registry) ExportRoster() (x RosterHandover) {
+// ExportTable returns the argument for ImportTable in the new daemon.
+func (r *Registry) ExportTable() (x TableHandover) {
 	r.host.AssertHeld()
-	x.Writers = map[RangeOwner]roster.Copy[roster.Hold]{}
+	x.Writers = map[RangeOwner]fencetable.Copy[fencetable.Grant]{}
 	for key, e := range r.writers {
-		if e.hold != nil {
-			x.Writers[key] = e.hold.Copy()
+		if e.grant != nil {
+			x.Writers[key] = e.grant.Copy()
 		}
 	}
 	for record, stale := range r.stale.byRecord {
@@ -69,33 +69,33 @@ func (r *Registry) ExportRoster() (x RosterHandover) {
 	if len(x.Stale) == 0 {
 		return x
 	}
-	for file := range roster.All[roster.File](r.roster) {
-		if file.Flags.Has(roster.Disconnected) {
+	for file := range fencetable.All[fencetable.File](r.table) {
+		if file.Flags.Has(fencetable.Disconnected) {
 			x.Disconnected = append(x.Disconnected, file.Copy)
 		}
 	}
 	return x
 }
 
-// ImportRoster restores the records that belong to no descriptor.
-func (r *Registry) ImportRoster(x RosterHandover) {
+// ImportTable restores the records that belong to no descriptor.
+func (r *Registry) ImportTable(x TableHandover) {
 	r.host.AssertHeld()
-	if r.roster == nil {
+	if r.table == nil {
 		return
 	}
-	for key, hold := range x.Writers {
+	for key, grant := range x.Writers {
 		e := new(Entry)
-		r.importHold(e, hold)
+		r.importGrant(e, grant)
 		r.writers[key] = e
-		r.unlinkedWriters[hold.Data.File] = append(r.unlinkedWriters[hold.Data.File], e)
+		r.unlinkedWriters[grant.Data.File] = append(r.unlinkedWriters[grant.Data.File], e)
 	}
 	for _, file := range x.Disconnected {
 		addRecord(r, file)
 	}
-	for _, hold := range x.Stale {
-		if record := addRecord(r, hold); record != nil {
+	for _, grant := range x.Stale {
+		if record := addRecord(r, grant); record != nil {
 			r.stale.add(r.host.View(), record, nil)
 		}
 	}
-	r.roster.IsAlone.Store(r.host.View().HostCount() == 1)
+	r.table.IsAlone.Store(r.host.View().HostCount() == 1)
 }

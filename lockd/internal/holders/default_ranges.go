@@ -1,11 +1,11 @@
-// This file applies the default fence to byte ranges. An owner is in the roster while it has an
+// This file applies the default fence to byte ranges. An owner is in the fence table while it has an
 // exclusive range.
 
 package holders
 
 import (
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/roster"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -18,12 +18,12 @@ func (r *Registry) GuardRanges(key RangeOwner, descriptor *Entry, l HeldLock) {
 		r.writers[key] = e
 	}
 	if e.IsGuarded() {
-		e.hold.Data.Span = e.hold.Data.Span.Join(l.Span)
+		e.grant.Data.Span = e.grant.Data.Span.Join(l.Span)
 		return
 	}
 	e.file.Store(descriptor.File()) // closing that descriptor drops the ranges
 	l.Ino, l.Mode = key.Ino, queue.EX
-	l.Flags |= roster.Ranges
+	l.Flags |= fencetable.Ranges
 	r.Guard(e, l)
 }
 
@@ -45,33 +45,33 @@ func (r *Registry) UnguardRange(key RangeOwner, start, end uint64) {
 	if e == nil {
 		return
 	}
-	var left []roster.Span
+	var left []fencetable.Span
 	for x := range r.host.View().Ranges(key.Ino) {
 		if x.Owner != key.Owner || x.Session != r.host.Session() || !x.Write {
 			continue
 		}
 		if x.Start < start {
-			left = append(left, roster.Span{Start: x.Start, End: min(x.End, start-1)})
+			left = append(left, fencetable.Span{Start: x.Start, End: min(x.End, start-1)})
 		}
 		if x.End > end {
-			left = append(left, roster.Span{Start: max(x.Start, end+1), End: x.End})
+			left = append(left, fencetable.Span{Start: max(x.Start, end+1), End: x.End})
 		}
 	}
 
 	switch {
 	case len(left) == 0:
-		r.dropHold(e)
+		r.dropGrant(e)
 		delete(r.writers, key)
 	case e.IsGuarded():
 		span := left[0]
 		for _, part := range left {
 			span = span.Join(part)
 		}
-		e.hold.Data.Span = span
+		e.grant.Data.Span = span
 	}
 }
 
-// RecheckRanges applies a change of the opt-out to the owners that are in the roster.
+// RecheckRanges applies a change of the opt-out to the owners that are in the fence table.
 func (r *Registry) RecheckRanges() {
 	r.host.AssertHeld()
 	for key, e := range r.writers {
@@ -88,43 +88,43 @@ func (r *Registry) SpareRangeRevoker(key RangeOwner, pid uint32) {
 	}
 }
 
-// endRangeHold is like EndHold, for an owner of byte ranges.
-func (r *Registry) endRangeHold(key RangeOwner) (terminating *HoldRecord) {
+// endRangeGrant is like EndGrant, for an owner of byte ranges.
+func (r *Registry) endRangeGrant(key RangeOwner) (terminating *GrantRecord) {
 	e := r.writers[key]
 	if e == nil {
 		return nil
 	}
 	delete(r.writers, key)
-	return r.EndHold(e)
+	return r.EndGrant(e)
 }
 
-// loseRangeHold is like LoseHold, for an owner of byte ranges.
-func (r *Registry) loseRangeHold(key RangeOwner, why string) (due *HoldRecord) {
+// loseRangeGrant is like LoseGrant, for an owner of byte ranges.
+func (r *Registry) loseRangeGrant(key RangeOwner, why string) (due *GrantRecord) {
 	if e := r.writers[key]; e != nil {
-		return r.LoseHold(e, r.CauseOf(why))
+		return r.LoseGrant(e, r.CauseOf(why))
 	}
 	return nil
 }
 
 // terminateRangeOwner keeps an owner's ranges locked until the guard has finished with its record.
-func (r *Registry) terminateRangeOwner(key RangeOwner, hold *HoldRecord, why string) {
+func (r *Registry) terminateRangeOwner(key RangeOwner, grant *GrantRecord, why string) {
 	if r.ranges[key] != nil { // an earlier termination is keeping them
-		roster.Remove(r.roster, hold)
+		fencetable.Remove(r.table, grant)
 		return
 	}
 	x := &rangeHolder{Holder: Holder{Session: r.host.Session()}}
 	r.ranges[key] = x
 	t := r.startRangeTermination(key, x)
-	t.AwaitGuard(hold)
+	t.AwaitGuard(grant)
 	r.Terminate(t, why)
 }
 
 // EvictRangeConflicts terminates the holders of lost exclusive ranges that a span overlaps, except
 // for the next holder's own process, and waits for that. The caller must not hold the mutex.
-func (r *Registry) EvictRangeConflicts(n *state.Node, span roster.Span, next uint32) {
+func (r *Registry) EvictRangeConflicts(n *state.Node, span fencetable.Span, next uint32) {
 	r.host.AssertNotHeld()
 	r.host.Lock()
-	var conflicts []*staleHold
+	var conflicts []*staleGrant
 	for x := range r.stale.byPlace[place{nameOf(n), onRanges}] {
 		if x.record.Data.Span.Overlaps(span) {
 			conflicts = append(conflicts, x)
@@ -136,14 +136,14 @@ func (r *Registry) EvictRangeConflicts(n *state.Node, span roster.Span, next uin
 }
 
 // CauseOf classifies the reason that a holder is given for its loss.
-func (r *Registry) CauseOf(why string) roster.Cause {
-	for _, cause := range []roster.Cause{roster.Expired, roster.DaemonStopped, roster.MountEnded} {
+func (r *Registry) CauseOf(why string) fencetable.Cause {
+	for _, cause := range []fencetable.Cause{fencetable.Expired, fencetable.DaemonStopped, fencetable.MountEnded} {
 		if why == cause.String() {
 			return cause
 		}
 	}
 	if r.host.Session() == 0 {
-		return roster.SessionLost
+		return fencetable.SessionLost
 	}
-	return roster.Revoked
+	return fencetable.Revoked
 }

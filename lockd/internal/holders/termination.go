@@ -3,7 +3,7 @@ package holders
 import (
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/roster"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 )
 
 // NoticeGrace is a special grace period. Its holder makes no promise to stop, and only wants to hear
@@ -14,7 +14,7 @@ const NoticeGrace = time.Microsecond
 // still be working, so the lock is not granted to anyone else until the termination is complete.
 type Termination struct {
 	id         uint64        // the holder's ID in the guard; 0 if it is not fenced
-	hold       *HoldRecord   // its record in the roster, if the default fence applies
+	grant      *GrantRecord  // its record in the fence table, if the default fence applies
 	grace      time.Duration // grace period that the holder declared, or 0
 	noticeTime time.Duration // how long to wait for a holder with NoticeGrace
 	path       string
@@ -38,15 +38,15 @@ func (t *Termination) HolderID() uint64 { return t.id }
 
 // IsOnlyNotice reports whether the holder is neither killed nor expected to stop; see NoticeGrace.
 func (t *Termination) IsOnlyNotice() bool {
-	return t.id == 0 && t.hold == nil && t.grace == NoticeGrace
+	return t.id == 0 && t.grant == nil && t.grace == NoticeGrace
 }
 
 // AwaitGuard makes the termination wait for the guard of the default fence, and take over the
 // record. It does nothing if the record is nil. Call it before Terminate.
-func (t *Termination) AwaitGuard(hold *HoldRecord) { t.hold = hold }
+func (t *Termination) AwaitGuard(grant *GrantRecord) { t.grant = grant }
 
 // IsByDefault reports whether the termination waits only for the guard of the default fence.
-func (t *Termination) IsByDefault() bool { return t.hold != nil && t.grace <= NoticeGrace }
+func (t *Termination) IsByDefault() bool { return t.grant != nil && t.grace <= NoticeGrace }
 
 // SetNoticeTime replaces Config.NoticeTime for this holder. Call it before Terminate.
 func (t *Termination) SetNoticeTime(d time.Duration) { t.noticeTime = d }
@@ -119,7 +119,7 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 	deadline, timeout := r.host.Now()+limit, time.NewTimer(limit)
 	defer timeout.Stop()
 
-	if t.hold != nil && !r.awaitDefaultGuard(t, timeout.C) {
+	if t.grant != nil && !r.awaitDefaultGuard(t, timeout.C) {
 		r.cfg.Logger.Error(notExitedMessage, "path", t.path, "why", why)
 		return
 	}
@@ -155,8 +155,8 @@ const notExitedMessage = "the previous holder of a lock has not exited within on
 func (r *Registry) finish(t *Termination) {
 	r.lockAndUpdateTime()
 	defer r.host.Unlock()
-	if t.hold != nil {
-		roster.Remove(r.roster, t.hold)
+	if t.grant != nil {
+		fencetable.Remove(r.table, t.grant)
 	}
 	t.freeLock()
 	close(t.finished)

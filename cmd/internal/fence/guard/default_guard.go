@@ -1,19 +1,14 @@
 // This file is the guard of the default fence: a second process, which each daemon starts for itself.
 // It has no state of its own. It sleeps until the daemon wakes it, the daemon exits, or the lease runs
-// low, and then reads from the roster what it has to do.
+// low, and then reads from the fence table what it has to do.
 
 package guard
 
 import (
-	"errors"
-	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
-	"os/signal"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,42 +16,12 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/fence/search"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/boottime"
-	"github.com/lockfs/lockfs/lockd/roster"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 )
-
-// defaultArgument is the argv[1] of a default guard.
-const defaultArgument = "default"
-
-// DefaultOptions are the arguments of StartDefault.
-type DefaultOptions struct {
-	DataDir, LogFormat string
-	Host               string // for the history
-
-	Roster     *os.File
-	RosterPath string // removed once nobody needs it; empty if the roster has no name
-
-	// Link is one end of a socket pair. A byte from the daemon says that a hold is due, and one from
-	// the guard that it has finished with a hold. EOF tells the guard that the daemon has exited.
-	Link *os.File
-}
-
-// StartDefault starts a default guard. The guard is in force as soon as StartDefault returns, because
-// it misses nothing while it starts.
-func StartDefault(o DefaultOptions) (*os.Process, error) {
-	process := exec.Command("/proc/self/exe")
-	process.Args = []string{processName, defaultArgument}
-	process.Env = []string{"GOMAXPROCS=4", "FORMAT=" + o.LogFormat, "HOST=" + o.Host, "ROSTER=" + o.RosterPath}
-	process.Dir = o.DataDir
-	process.Stderr = os.Stderr
-	process.ExtraFiles = []*os.File{o.Roster, o.Link}
-	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Ctrl-C does not reach it
-	err := process.Start()
-	return process.Process, err
-}
 
 // A defaultGuard holds the state of a default guard's main loop.
 type defaultGuard struct {
-	roster *roster.Roster
+	table  *fencetable.Table
 	link   *os.File
 	host   string
 	log    *slog.Logger
@@ -66,53 +31,10 @@ type defaultGuard struct {
 	hasDaemonExited bool
 	sweptAt         time.Duration // the last stage of a lease that has been acted on
 	sweeps          sync.WaitGroup
-	lookAgain       chan struct{} // a hold may be due without a wakeup from the daemon
+	lookAgain       chan struct{} // a grant may be due without a wakeup from the daemon
 
 	mu     sync.Mutex
-	active map[*roster.Record[roster.Hold]]bool // holds whose holders are being terminated
-}
-
-// defaultMain is a default guard's main function, and returns its exit code.
-func defaultMain() int {
-	if err := runDefault(); err != nil {
-		fmt.Fprintln(os.Stderr, processName+":", err)
-		return 1
-	}
-	return 0
-}
-
-func runDefault() error {
-	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
-	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // only for process listings
-
-	shared, err := roster.Open(os.NewFile(3, "roster"))
-	if err != nil {
-		return fmt.Errorf("open the roster: %w", err)
-	}
-	timer, err := boottime.NewTimer()
-	if err != nil {
-		return err
-	}
-	daemon, err := unix.GetsockoptUcred(4, unix.SOL_SOCKET, unix.SO_PEERCRED)
-	if err != nil {
-		return fmt.Errorf("identify the daemon: %w", err)
-	}
-	g := &defaultGuard{
-		roster: shared, link: os.NewFile(4, "link"), host: os.Getenv("HOST"), log: newLogger(os.Getenv("FORMAT"), stderr), disk: newWorker(),
-		spared: []uint32{uint32(daemon.Pid), uint32(os.Getpid())}, active: map[*roster.Record[roster.Hold]]bool{},
-		lookAgain: make(chan struct{}, 1),
-	}
-	if err := errors.Join(lockMemory(), raisePriority()); err != nil {
-		g.log.Debug("the guard of the default fence may be late on a busy machine", "why", err)
-	}
-
-	g.run(timer)
-	if !g.hasStaleHolds() {
-		_ = os.Remove(os.Getenv("ROSTER")) // the next daemon may have done so
-	}
-	g.disk.finish()
-	stderr.Flush(finishTimeout)
-	return nil
+	active map[*fencetable.Record[fencetable.Grant]]bool // grants whose holders are being terminated
 }
 
 // run returns when the daemon has exited, and its holders have been dealt with.
@@ -129,7 +51,7 @@ func (g *defaultGuard) run(timer *boottime.Timer) {
 	}()
 
 	for isWoken := true; !g.hasDaemonExited; {
-		timer.Set(g.sweepDueHolds(isWoken))
+		timer.Set(g.sweepDueGrants(isWoken))
 		select {
 		case _, isWoken = <-wakeups:
 			g.hasDaemonExited = !isWoken
@@ -139,7 +61,7 @@ func (g *defaultGuard) run(timer *boottime.Timer) {
 			isWoken = false
 		}
 	}
-	g.sweepDueHolds(true)
+	g.sweepDueGrants(true)
 	g.sweeps.Wait()
 }
 
@@ -157,9 +79,9 @@ func gracePeriod(ttl time.Duration) time.Duration {
 
 // advanceStage reports whether the lease has reached a new stage, and returns when to ask again. The
 // guard terminates all holders at the first stage, and at the later ones those that were granted a
-// lock or have lost their watcher since.
+// lock or have lost their listener since.
 func (g *defaultGuard) advanceStage(now time.Duration) (isReached bool, next time.Duration) {
-	end, ttl := g.roster.Lease()
+	end, ttl := g.table.Lease()
 	next = now + ttl/4 // the first stage of a new session is further away than that
 	killAt := end - KillMargin(ttl)
 	for _, stage := range []time.Duration{killAt - gracePeriod(ttl), killAt, end} {
@@ -173,40 +95,40 @@ func (g *defaultGuard) advanceStage(now time.Duration) (isReached bool, next tim
 	if isReached {
 		g.sweptAt = now
 	}
-	return isReached && !g.roster.IsAlone.Load(), next
+	return isReached && !g.table.IsAlone.Load(), next
 }
 
-// sweepDueHolds starts terminating the holders that are due, and returns when to call it again.
-func (g *defaultGuard) sweepDueHolds(isWoken bool) (next time.Duration) {
+// sweepDueGrants starts terminating the holders that are due, and returns when to call it again.
+func (g *defaultGuard) sweepDueGrants(isWoken bool) (next time.Duration) {
 	now := boottime.Now()
-	end, _ := g.roster.Lease()
+	end, _ := g.table.Lease()
 	isLeaseLow, next := g.advanceStage(now)
-	if g.roster.IsRetired.Load() {
+	if g.table.IsRetired.Load() {
 		return boottime.Never
 	}
 	if !isWoken && !isLeaseLow {
 		return next
 	}
 
-	var due []roster.Seen[roster.Hold]
-	for hold := range roster.All[roster.Hold](g.roster) {
-		if !hold.Flags.Has(roster.Lost) {
-			hold.Data.LostAt, hold.Data.Cause = now, roster.SessionLost
+	var due []fencetable.Seen[fencetable.Grant]
+	for grant := range fencetable.All[fencetable.Grant](g.table) {
+		if !grant.Flags.Has(fencetable.Lost) {
+			grant.Data.LostAt, grant.Data.Cause = now, fencetable.SessionLost
 		}
-		if g.hasDaemonExited && !hold.Flags.Has(roster.Lost) {
-			hold.Data.Cause = roster.DaemonDied
-			hold.Record().Data = hold.Data // for the next daemon
-			hold.Record().Set(roster.Lost)
+		if g.hasDaemonExited && !grant.Flags.Has(fencetable.Lost) {
+			grant.Data.Cause = fencetable.DaemonDied
+			grant.Record().Data = grant.Data // for the next daemon
+			grant.Record().Set(fencetable.Lost)
 		}
-		isEnding := isLeaseLow || (g.hasDaemonExited && !g.roster.IsAlone.Load())
-		isHeld := hold.Flags.Has(roster.Held)
-		if (hold.Flags.Has(roster.Due|roster.Terminating) || (isEnding && isHeld)) && !g.isActive(hold) {
-			due = append(due, hold)
+		isEnding := isLeaseLow || (g.hasDaemonExited && !g.table.IsAlone.Load())
+		isHeld := grant.Flags.Has(fencetable.Held)
+		if (grant.Flags.Has(fencetable.Due|fencetable.Terminating) || (isEnding && isHeld)) && !g.isActive(grant) {
+			due = append(due, grant)
 		}
 	}
 
-	if newEnd, _ := g.roster.Lease(); newEnd != end && isLeaseLow && !g.hasDaemonExited {
-		return g.sweepDueHolds(isWoken) // the holds may belong to a new session
+	if newEnd, _ := g.table.Lease(); newEnd != end && isLeaseLow && !g.hasDaemonExited {
+		return g.sweepDueGrants(isWoken) // the grants may belong to a new session
 	}
 	if len(due) > 0 {
 		g.startSweeps(due, end)
@@ -217,38 +139,38 @@ func (g *defaultGuard) sweepDueHolds(isWoken bool) (next time.Duration) {
 // openingPause is the time between two searches for a holder whose open has not returned yet.
 const openingPause = 20 * time.Millisecond
 
-// startSweeps finds the processes of the given holds, and terminates them in the background. It
-// searches in the main loop, so that the holds that fall due meanwhile share the next search.
-func (g *defaultGuard) startSweeps(due []roster.Seen[roster.Hold], leaseEnd time.Duration) {
-	query := search.Query{Roster: g.roster, HasDaemonExited: g.hasDaemonExited, Spared: g.spared}
-	for _, hold := range due {
-		query.Holds = append(query.Holds, hold.Copy)
+// startSweeps finds the processes of the given grants, and terminates them in the background. It
+// searches in the main loop, so that the grants that fall due meanwhile share the next search.
+func (g *defaultGuard) startSweeps(due []fencetable.Seen[fencetable.Grant], leaseEnd time.Duration) {
+	query := search.Query{Table: g.table, HasDaemonExited: g.hasDaemonExited, Spared: g.spared}
+	for _, grant := range due {
+		query.Grants = append(query.Grants, grant.Copy)
 	}
 	all := query.Run()
-	if g.roster.IsRetired.Load() {
+	if g.table.IsRetired.Load() {
 		return
 	}
 
 	sweeps := map[sweepKind]*sweep{}
-	_, ttl := g.roster.Lease()
-	for i, hold := range due {
-		if all[i].IsOpening && hold.Flags.Has(roster.Due) && boottime.Now() < hold.Data.LostAt+gracePeriod(ttl) {
+	_, ttl := g.table.Lease()
+	for i, grant := range due {
+		if all[i].IsOpening && grant.Flags.Has(fencetable.Due) && boottime.Now() < grant.Data.LostAt+gracePeriod(ttl) {
 			time.AfterFunc(openingPause, func() { signalOnce(g.lookAgain) })
 			continue
 		}
-		kind := sweepKind{isSupervised: all[i].IsSupervised, isUrgent: hold.Flags.Has(roster.Urgent)}
+		kind := sweepKind{isSupervised: all[i].IsSupervised, isUrgent: grant.Flags.Has(fencetable.Urgent)}
 		// `lockfs run` may act later than the guard would, and the lease may yet be renewed.
-		isEarly := kind.isSupervised && !hold.Flags.Has(roster.Due) && !g.hasDaemonExited && boottime.Now() < leaseEnd
+		isEarly := kind.isSupervised && !grant.Flags.Has(fencetable.Due) && !g.hasDaemonExited && boottime.Now() < leaseEnd
 		// The flag keeps the lock in force, and fails if the holder has released it meanwhile.
-		if len(all[i].Holders) == 0 || isEarly || !hold.Change(roster.Held, roster.Terminating, 0) {
-			g.finish(hold, query.HasDaemonExited)
+		if len(all[i].Holders) == 0 || isEarly || !grant.Change(fencetable.Held, fencetable.Terminating, 0) {
+			g.finish(grant, query.HasDaemonExited)
 			continue
 		}
 		if sweeps[kind] == nil {
 			sweeps[kind] = newSweep(g, kind, query)
 		}
-		sweeps[kind].add(hold, all[i])
-		g.setActive(hold, true)
+		sweeps[kind].add(grant, all[i])
+		g.setActive(grant, true)
 	}
 	g.wakeDaemon()
 
@@ -257,13 +179,13 @@ func (g *defaultGuard) startSweeps(due []roster.Seen[roster.Hold], leaseEnd time
 	}
 }
 
-// finish records that the guard is done with a hold.
-func (g *defaultGuard) finish(hold roster.Seen[roster.Hold], hasDaemonExited bool) {
-	done := roster.Terminating | hold.Flags&roster.Due
+// finish records that the guard is done with a grant.
+func (g *defaultGuard) finish(grant fencetable.Seen[fencetable.Grant], hasDaemonExited bool) {
+	done := fencetable.Terminating | grant.Flags&fencetable.Due
 	if hasDaemonExited {
-		done |= roster.Held
+		done |= fencetable.Held
 	}
-	hold.Change(0, 0, done)
+	grant.Change(0, 0, done)
 }
 
 func (g *defaultGuard) wakeDaemon() {
@@ -271,24 +193,24 @@ func (g *defaultGuard) wakeDaemon() {
 	_ = unix.Sendto(int(g.link.Fd()), []byte{0}, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
 }
 
-func (g *defaultGuard) isActive(hold roster.Seen[roster.Hold]) bool {
+func (g *defaultGuard) isActive(grant fencetable.Seen[fencetable.Grant]) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.active[hold.Record()] && hold.Flags.Has(roster.Terminating)
+	return g.active[grant.Record()] && grant.Flags.Has(fencetable.Terminating)
 }
 
-func (g *defaultGuard) setActive(hold roster.Seen[roster.Hold], isActive bool) {
+func (g *defaultGuard) setActive(grant fencetable.Seen[fencetable.Grant], isActive bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if isActive {
-		g.active[hold.Record()] = true
+		g.active[grant.Record()] = true
 	} else {
-		delete(g.active, hold.Record())
+		delete(g.active, grant.Record())
 	}
 }
 
-// hasStaleHolds reports whether the roster lists holders that the next daemon must know about.
-func (g *defaultGuard) hasStaleHolds() bool {
-	holds := slices.Collect(roster.All[roster.Hold](g.roster))
-	return !g.roster.IsRetired.Load() && slices.ContainsFunc(holds, func(h roster.Seen[roster.Hold]) bool { return h.Flags.Has(roster.Held) })
+// hasStaleGrants reports whether the fence table lists holders that the next daemon must know about.
+func (g *defaultGuard) hasStaleGrants() bool {
+	grants := slices.Collect(fencetable.All[fencetable.Grant](g.table))
+	return !g.table.IsRetired.Load() && slices.ContainsFunc(grants, func(h fencetable.Seen[fencetable.Grant]) bool { return h.Flags.Has(fencetable.Held) })
 }

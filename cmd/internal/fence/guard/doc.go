@@ -9,7 +9,7 @@
 // Nothing that can block runs under the guard's mutex: logging, disk writes and responses to a
 // daemon each have their own goroutine. Killing a holder never depends on a response from a mount.
 //
-// The default fence has a guard process of its own, which reads the daemon's roster instead of
+// The default fence has a guard process of its own, which reads the daemon's fence table instead of
 // receiving messages. Each daemon starts one, so a reload replaces it.
 //
 // Where to find what:

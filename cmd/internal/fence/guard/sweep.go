@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // optOut is the part of each report that says how to avoid the termination.
@@ -27,41 +27,41 @@ const optOut = "to opt out, set user.lockfs.fence=none on the file, or pass --de
 type sweep struct {
 	sweepKind
 	guard *defaultGuard
-	query search.Query // for the sweep's own holds
+	query search.Query // for the sweep's own grants
 
-	holds   []roster.Seen[roster.Hold]
-	reports []Holder // for each hold
+	grants  []fencetable.Seen[fencetable.Grant]
+	reports []Holder // for each grant
 	tree    kill.Tree
 	roots   map[search.Holder]*kill.Process // nil for a process that had exited
 	since   map[*kill.Process]time.Duration // when each root got its first lock
 }
 
-// A sweepKind has what the holds of one sweep have in common.
+// A sweepKind has what the grants of one sweep have in common.
 type sweepKind struct {
 	isSupervised bool // see search.Targets
 	isUrgent     bool
 }
 
 func newSweep(g *defaultGuard, kind sweepKind, query search.Query) *sweep {
-	query.Holds = nil
+	query.Grants = nil
 	return &sweep{
-		sweepKind: kind, guard: g, query: query, tree: kill.Tree{SparesWatchers: true},
+		sweepKind: kind, guard: g, query: query, tree: kill.Tree{SparesMonitors: true},
 		roots: map[search.Holder]*kill.Process{}, since: map[*kill.Process]time.Duration{},
 	}
 }
 
-func (s *sweep) add(hold roster.Seen[roster.Hold], t search.Targets) {
-	s.holds = append(s.holds, hold)
-	s.query.Holds = append(s.query.Holds, hold.Copy)
+func (s *sweep) add(grant fencetable.Seen[fencetable.Grant], t search.Targets) {
+	s.grants = append(s.grants, grant)
+	s.query.Grants = append(s.query.Grants, grant.Copy)
 	pid := t.Holders[0].PID
 	s.reports = append(s.reports, Holder{
-		Host: s.guard.host, Path: t.Path, PID: pid, Comm: process.Comm(pid), Mode: hold.Data.Mode, Token: hold.Data.Token, Parent: hold.Data.Parent,
+		Host: s.guard.host, Path: t.Path, PID: pid, Comm: process.Comm(pid), Mode: grant.Data.Mode, Token: grant.Data.Token, Parent: grant.Data.Parent,
 	})
-	s.addRoots(hold.Data, t)
+	s.addRoots(grant.Data, t)
 }
 
-// addRoots adds a hold's processes to the tree, and reports whether any of them is new.
-func (s *sweep) addRoots(hold roster.Hold, t search.Targets) (hasNew bool) {
+// addRoots adds a grant's processes to the tree, and reports whether any of them is new.
+func (s *sweep) addRoots(grant fencetable.Grant, t search.Targets) (hasNew bool) {
 	for _, holder := range t.Holders {
 		root, isKnown := s.roots[holder]
 		if !isKnown {
@@ -70,11 +70,11 @@ func (s *sweep) addRoots(hold roster.Hold, t search.Targets) (hasNew bool) {
 		}
 		if root != nil && !isKnown {
 			s.tree.Roots = append(s.tree.Roots, root)
-			s.since[root] = hold.Since
+			s.since[root] = grant.Since
 			hasNew = true
 		}
 		if root != nil {
-			s.since[root] = min(s.since[root], hold.Since)
+			s.since[root] = min(s.since[root], grant.Since)
 		}
 	}
 	return hasNew
@@ -86,8 +86,8 @@ func (s *sweep) spareDescendants() {
 	for _, pid := range s.query.Spared {
 		spared = append(spared, int(pid))
 	}
-	for _, hold := range s.holds {
-		spared = append(spared, int(hold.Data.Revoker), int(hold.Data.Successor))
+	for _, grant := range s.grants {
+		spared = append(spared, int(grant.Data.Revoker), int(grant.Data.Successor))
 	}
 	slices.Sort(spared)
 	s.tree.Spared = slices.Compact(spared)
@@ -95,7 +95,7 @@ func (s *sweep) spareDescendants() {
 
 // run terminates the holders, given the time by which they must be dead.
 func (s *sweep) run(leaseEnd time.Duration) {
-	_, ttl := s.guard.roster.Lease()
+	_, ttl := s.guard.table.Lease()
 	began := boottime.Now()
 	s.spareDescendants()
 	if !s.isSupervised {
@@ -107,12 +107,12 @@ func (s *sweep) run(leaseEnd time.Duration) {
 	if !s.isSupervised || hasSurvivedGrace {
 		s.report(survivors)
 	}
-	for _, hold := range s.holds {
-		s.guard.finish(hold, s.query.HasDaemonExited)
-		s.guard.setActive(hold, false)
+	for _, grant := range s.grants {
+		s.guard.finish(grant, s.query.HasDaemonExited)
+		s.guard.setActive(grant, false)
 	}
 	s.guard.wakeDaemon()
-	signalOnce(s.guard.lookAgain) // the holds may have become due in the meantime
+	signalOnce(s.guard.lookAgain) // the grants may have become due in the meantime
 
 	s.tree.Close()
 	for _, root := range s.tree.Roots {
@@ -127,7 +127,7 @@ func (s *sweep) killTime(began, leaseEnd, ttl time.Duration) time.Duration {
 		return began
 	case s.isSupervised:
 		return min(began+ttl/lease.GraceDivisor+KillMargin(ttl), leaseEnd)
-	case s.guard.roster.IsAlone.Load():
+	case s.guard.table.IsAlone.Load():
 		return began + gracePeriod(ttl)
 	}
 	lead := KillMargin(ttl) + min(time.Duration(len(s.tree.Roots))*timePerTarget, ttl/10)
@@ -156,7 +156,7 @@ func (s *sweep) killAll(giveUpAt time.Duration) (survivors []kill.Survivor) {
 
 		hasNewHeirs := false
 		for i, t := range s.query.Run() {
-			if t.IsSupervised == s.isSupervised && s.addRoots(s.holds[i].Data, t) {
+			if t.IsSupervised == s.isSupervised && s.addRoots(s.grants[i].Data, t) {
 				hasNewHeirs = true
 			}
 		}
@@ -175,20 +175,20 @@ func killable(all []kill.Survivor) []kill.Survivor {
 	return slices.DeleteFunc(all, func(s kill.Survivor) bool { return s.IsRefused })
 }
 
-// report adds each hold to the history, and logs each process once.
+// report adds each grant to the history, and logs each process once.
 func (s *sweep) report(survivors []kill.Survivor) {
 	g := s.guard
 	var lines []byte
 	isLogged := map[uint32]bool{}
 	for i, h := range s.reports {
-		why := s.holds[i].Data.Cause.String()
+		why := s.grants[i].Data.Cause.String()
 		lines = append(lines, formatKill(&h, why+"; "+optOut)...)
 		if !isLogged[h.PID] {
 			isLogged[h.PID] = true
 			g.log.Warn("terminated a process that would have kept working without its lock; "+optOut, "path", h.Path, "pid", h.PID, "comm", h.Comm, "why", why)
 		}
 	}
-	g.roster.Kills.Add(uint64(len(s.holds)))
+	g.table.Kills.Add(uint64(len(s.grants)))
 	g.disk.add(func() {
 		if err := history.AppendToDir(".", lines); err != nil {
 			g.log.Warn("cannot write a kill to the history", "err", err)

@@ -76,7 +76,7 @@ func (g *guard) findProcess(pid int) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.targets[key] = &target{key: key, process: p, tree: kill.Tree{Roots: []*kill.Process{p}, SparesWatchers: true}}
+	g.targets[key] = &target{key: key, process: p, tree: kill.Tree{Roots: []*kill.Process{p}, SparesMonitors: true}}
 	return g.targets[key], nil
 }
 
@@ -91,7 +91,7 @@ func (g *guard) setCgroups(h *holder) {
 	for _, dir := range h.Cgroups {
 		key := targetKey{cgroup: dir}
 		if g.targets[key] == nil {
-			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroup: dir, SparesWatchers: true}}
+			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroup: dir, SparesMonitors: true}}
 		}
 		g.useTarget(h, g.targets[key])
 	}

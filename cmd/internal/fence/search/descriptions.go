@@ -4,14 +4,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
 // A description is the descriptors that share one open file description.
 type description struct {
 	references []process.Reference
-	access     roster.Flags // Readable, Writable or both
+	access     fencetable.Flags // Readable, Writable or both
 }
 
 // pids returns the processes that have the description.
@@ -111,13 +111,13 @@ func (p *processes) compareQuickly(r, other process.Reference) (order int, ok bo
 	return r.Compare(other)
 }
 
-func accessOf(r process.Reference) (access roster.Flags) {
+func accessOf(r process.Reference) (access fencetable.Flags) {
 	isReadable, isWritable := r.Access()
 	if isReadable {
-		access |= roster.Readable
+		access |= fencetable.Readable
 	}
 	if isWritable {
-		access |= roster.Writable
+		access |= fencetable.Writable
 	}
 	return access
 }

@@ -1,10 +1,10 @@
-// Package search finds the processes that the default fence must terminate for a set of holds.
+// Package search finds the processes that the default fence must terminate for a set of grants.
 //
-//	/proc ──► descriptors ── kcmp(2) ──► descriptions ── roster ──► holders ──► targets
+//	/proc ──► descriptors ── kcmp(2) ──► descriptions ── fence table ──► holders ──► targets
 //
 // /proc shows which file a descriptor refers to, but not whether it carries the lock. A waiter has
 // the same file open as the holder. The search therefore groups the descriptors by their open file
-// descriptions (descriptions.go), and matches those with the open files in the roster (match.go).
+// descriptions (descriptions.go), and matches those with the open files in the fence table (match.go).
 // The processes that share the holder's description are its holders. targets.go decides which of
 // them, and of their descendants, are spared.
 //

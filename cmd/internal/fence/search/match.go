@@ -1,4 +1,4 @@
-// This file decides which open file description belongs to which open file in the roster. It does
+// This file decides which open file description belongs to which open file in the fence table. It does
 // not read /proc.
 
 package search
@@ -8,15 +8,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
-// An openFile is an entry of the roster.
+// An openFile is an entry of the fence table.
 type openFile struct {
 	opened time.Duration
 	closed time.Duration // when the daemon last saw a descriptor of it closed, or 0
-	flags  roster.Flags
+	flags  fencetable.Flags
 	group  uint32 // of its opener, or 0
 
 	// The processes that opened the file and that last called flock(2). Each is 0 if it has exited.
@@ -28,7 +28,7 @@ type openFile struct {
 
 // A candidate is an open file description.
 type candidate struct {
-	access roster.Flags
+	access fencetable.Flags
 	// startedBy has the latest time at which each of its processes may have started.
 	startedBy map[uint32]time.Duration
 	groups    []uint32 // of its processes
@@ -49,7 +49,7 @@ func (c candidate) mayBe(f openFile) bool {
 }
 
 func (c candidate) hasAccessOf(f openFile) bool {
-	access := f.flags & (roster.Readable | roster.Writable)
+	access := f.flags & (fencetable.Readable | fencetable.Writable)
 	return access == 0 || access == c.access
 }
 
@@ -102,10 +102,10 @@ func match(files []openFile, candidates []candidate) []int {
 
 	// These files are certain to be in the process, so they choose first.
 	for _, i := range newestFirst {
-		if files[i].flags.Has(roster.Waiting) {
+		if files[i].flags.Has(fencetable.Waiting) {
 			m.takeFrom(files[i].requester, i, candidate.mayBe)
 		}
-		if !files[i].flags.Has(roster.OpenerClosed) {
+		if !files[i].flags.Has(fencetable.OpenerClosed) {
 			m.takeFrom(files[i].opener, i, candidate.mayBe)
 		}
 	}
@@ -157,7 +157,7 @@ func (m *matching) takeFrom(pid uint32, file int, fits func(candidate, openFile)
 // skips the files of waiters, because a waiter that was not found has given up and exited.
 func (m *matching) matchOrphans(files []int, fits func(candidate, openFile) bool) {
 	left := slices.DeleteFunc(slices.Clone(files), func(i int) bool {
-		return m.result[i] != unmatched || m.files[i].flags.Has(roster.Waiting)
+		return m.result[i] != unmatched || m.files[i].flags.Has(fencetable.Waiting)
 	})
 	for _, c := range indexesBy(m.candidates, candidate.oldestStart) {
 		if m.isTaken[c] {

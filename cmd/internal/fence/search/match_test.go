@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/roster"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 )
 
 func TestMatchTellsHoldersFromOthers(t *testing.T) {
-	const closed, waiting = roster.OpenerClosed, roster.Waiting
+	const closed, waiting = fencetable.OpenerClosed, fencetable.Waiting
 	type starts = map[uint32]time.Duration
 	for name, c := range map[string]struct {
 		files     []openFile
@@ -58,7 +58,7 @@ func TestMatchTellsHoldersFromOthers(t *testing.T) {
 	} {
 		var candidates []candidate
 		for _, p := range c.processes {
-			next := candidate{access: roster.Readable, startedBy: p}
+			next := candidate{access: fencetable.Readable, startedBy: p}
 			for pid := range p {
 				next.groups = append(next.groups, 100+pid)
 			}

@@ -4,66 +4,66 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
-// A Query asks for the targets of some holds.
+// A Query asks for the targets of some grants.
 type Query struct {
-	Roster *roster.Roster
-	// Holds must each have their LostAt, which is the present time for a lock that is not lost yet.
-	Holds []roster.Copy[roster.Hold]
-	// HasDaemonExited means that all files in the roster are disconnected.
+	Table *fencetable.Table
+	// Grants must each have their LostAt, which is the present time for a lock that is not lost yet.
+	Grants []fencetable.Copy[fencetable.Grant]
+	// HasDaemonExited means that all files in the fence table are disconnected.
 	HasDaemonExited bool
 	// Spared lists the daemon and its guard.
 	Spared []uint32
 
 	// found has the processes that the previous run found for each file. Without it, a file whose
 	// processes have been killed could be given the description of a bystander.
-	found map[roster.FileID][]uint32
+	found map[fencetable.FileID][]uint32
 }
 
 // A search holds what Run has found so far.
 type search struct {
 	Query
 	*processes
-	files      map[roster.FileID]roster.Copy[roster.File] // all that are open on the holds' inodes
+	files      map[fencetable.FileID]fencetable.Copy[fencetable.File] // all that are open on the grants' inodes
 	references map[process.File][]process.Reference
 	deadMounts deadMounts
 	mounts     mountTables
 }
 
-// Run returns the targets of each hold. Later runs of q, or of a copy, build on what it has found.
+// Run returns the targets of each grant. Later runs of q, or of a copy, build on what it has found.
 func (q *Query) Run() []Targets {
 	s := search{Query: *q, processes: newProcesses(), deadMounts: deadMounts{}, mounts: mountTables{}}
 	inodes := map[process.File]bool{}
-	for _, h := range q.Holds {
+	for _, h := range q.Grants {
 		inodes[inodeOf(h.Data.File)] = false
 	}
 	s.readFiles(inodes)
 
 	// The locks of the packages need no look at anybody's descriptors.
 	clear(inodes)
-	for _, h := range q.Holds {
+	for _, h := range q.Grants {
 		if file, isOpen := s.files[h.Data.File]; isOpen && !s.isExempt(file) {
 			inodes[inodeOf(h.Data.File)] = s.isDisconnected(file)
 		}
 	}
-	all := make([]Targets, len(q.Holds))
+	all := make([]Targets, len(q.Grants))
 	if len(inodes) == 0 {
 		return all
 	}
 
-	// A descriptor is in the roster before a process has it. Reading the roster after /proc therefore
+	// A descriptor is in the fence table before a process has it. Reading the fence table after /proc therefore
 	// accounts for every descriptor that is still open afterwards.
 	s.readReferences(inodes)
 	s.readFiles(inodes)
 	descriptions := s.matchAll(inodes)
-	q.found = map[roster.FileID][]uint32{}
+	q.found = map[fencetable.FileID][]uint32{}
 	for id, d := range descriptions {
 		q.found[id] = d.pids()
 	}
-	for i, h := range q.Holds {
+	for i, h := range q.Grants {
 		file, isOpen := s.files[h.Data.File]
 		switch d := descriptions[h.Data.File]; {
 		case !isOpen || s.isExempt(file):
@@ -77,34 +77,34 @@ func (q *Query) Run() []Targets {
 }
 
 // mayBeOpening reports whether the opener of a file that nobody has may be about to get it.
-func (s *search) mayBeOpening(file roster.Copy[roster.File]) bool {
+func (s *search) mayBeOpening(file fencetable.Copy[fencetable.File]) bool {
 	opener := file.Data.Opener
-	isExpected := !file.Flags.Has(roster.OpenerClosed) && !s.isDisconnected(file)
+	isExpected := !file.Flags.Has(fencetable.OpenerClosed) && !s.isDisconnected(file)
 	return isExpected && s.mayHaveStartedBefore(opener, file.Data.ID.Opened) && maySignal(opener)
 }
 
-func inodeOf(id roster.FileID) process.File { return process.File{Dev: id.Dev, Ino: id.Node} }
+func inodeOf(id fencetable.FileID) process.File { return process.File{Dev: id.Dev, Ino: id.Node} }
 
 func (s *search) readFiles(inodes map[process.File]bool) {
-	s.files = map[roster.FileID]roster.Copy[roster.File]{}
-	for file := range roster.All[roster.File](s.Roster) {
+	s.files = map[fencetable.FileID]fencetable.Copy[fencetable.File]{}
+	for file := range fencetable.All[fencetable.File](s.Table) {
 		if _, isWanted := inodes[inodeOf(file.Data.ID)]; isWanted {
 			s.files[file.Data.ID] = file.Copy
 		}
 	}
 }
 
-func (s *search) isDisconnected(file roster.Copy[roster.File]) bool {
-	return s.HasDaemonExited || file.Flags.Has(roster.Disconnected)
+func (s *search) isDisconnected(file fencetable.Copy[fencetable.File]) bool {
+	return s.HasDaemonExited || file.Flags.Has(fencetable.Disconnected)
 }
 
 // isExempt reports whether nobody is terminated for the file's lock, whoever has it open.
-func (s *search) isExempt(file roster.Copy[roster.File]) bool {
-	isOnlyTold := s.isWatched(file.Data) && !file.Flags.Has(roster.Promised)
+func (s *search) isExempt(file fencetable.Copy[fencetable.File]) bool {
+	isOnlyTold := s.hasListener(file.Data) && !file.Flags.Has(fencetable.Promised)
 	return file.Flags.SparesHolders() || isOnlyTold
 }
 
-func (s *search) isWatched(file roster.File) bool {
+func (s *search) hasListener(file fencetable.File) bool {
 	return slices.ContainsFunc(file.Watchers[:], func(pid uint32) bool { return s.mayHaveStartedBefore(pid, file.WatchedAt) })
 }
 
@@ -118,7 +118,7 @@ func (s *search) readReferences(inodes map[process.File]bool) {
 		known[file.Data.Opener] = true
 		known[process.Tgid(file.Data.Requester)] = true
 	}
-	for _, h := range s.Holds {
+	for _, h := range s.Grants {
 		known[h.Data.PID] = true
 	}
 
@@ -137,15 +137,15 @@ func (s *search) readReferences(inodes map[process.File]bool) {
 }
 
 // matchAll returns the description of each open file that some process still has.
-func (s *search) matchAll(inodes map[process.File]bool) map[roster.FileID]*description {
-	ids := map[process.File][]roster.FileID{}
+func (s *search) matchAll(inodes map[process.File]bool) map[fencetable.FileID]*description {
+	ids := map[process.File][]fencetable.FileID{}
 	for id, file := range s.files {
 		if s.isDisconnected(file) == inodes[inodeOf(id)] {
 			ids[inodeOf(id)] = append(ids[inodeOf(id)], id)
 		}
 	}
 
-	found := map[roster.FileID]*description{}
+	found := map[fencetable.FileID]*description{}
 	for inode, references := range s.references {
 		var files []openFile
 		for _, id := range ids[inode] {
@@ -165,7 +165,7 @@ func (s *search) matchAll(inodes map[process.File]bool) map[roster.FileID]*descr
 	return found
 }
 
-func (s *search) describeFile(file roster.Copy[roster.File]) openFile {
+func (s *search) describeFile(file fencetable.Copy[fencetable.File]) openFile {
 	f := openFile{
 		opened: file.Data.ID.Opened, closed: file.Data.ClosedAt, flags: file.Flags, group: file.Data.Group,
 		requester: process.Tgid(file.Data.Requester), heirs: slices.Clone(s.found[file.Data.ID]),
@@ -196,12 +196,12 @@ func (s *search) describeCandidate(d *description) candidate {
 }
 
 // InUse returns those of the given files whose inode some process has open on a mount that has ended.
-func InUse(files []roster.FileID) map[roster.FileID]bool {
-	byInode := map[process.File][]roster.FileID{}
+func InUse(files []fencetable.FileID) map[fencetable.FileID]bool {
+	byInode := map[process.File][]fencetable.FileID{}
 	for _, id := range files {
 		byInode[inodeOf(id)] = append(byInode[inodeOf(id)], id)
 	}
-	found, dead := map[roster.FileID]bool{}, deadMounts{}
+	found, dead := map[fencetable.FileID]bool{}, deadMounts{}
 	if len(files) == 0 {
 		return found
 	}

@@ -14,11 +14,11 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/fs/mountinfo"
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/lockd/roster"
 )
 
-// Targets are the processes to terminate for one hold, along with their descendants.
+// Targets are the processes to terminate for one grant, along with their descendants.
 type Targets struct {
 	Holders []Holder // none if nobody is to be terminated
 
@@ -51,21 +51,21 @@ func (h Holder) Open() *kill.Process {
 	return p
 }
 
-func (s *search) findTargets(hold roster.Copy[roster.Hold], file roster.Copy[roster.File], d *description) Targets {
+func (s *search) findTargets(grant fencetable.Copy[fencetable.Grant], file fencetable.Copy[fencetable.File], d *description) Targets {
 	isOutput := slices.ContainsFunc(d.references, func(r process.Reference) bool { return r.FD == 1 || r.FD == 2 })
-	if file.Flags.Has(roster.GuardsValue) && isOutput {
+	if file.Flags.Has(fencetable.GuardsValue) && isOutput {
 		return Targets{}
 	}
 
 	pids := d.pids()
-	t := Targets{IsSupervised: s.isWatched(file.Data)}
+	t := Targets{IsSupervised: s.hasListener(file.Data)}
 	switch {
 	case t.IsSupervised:
-		pids = slices.DeleteFunc(pids, func(pid uint32) bool { return !kill.IsWatcher(int(pid)) })
-	case hold.Flags.Has(roster.OfProcess):
-		pids = slices.DeleteFunc(pids, func(pid uint32) bool { return pid != hold.Data.PID || s.isSpared(pid, hold.Data) })
+		pids = slices.DeleteFunc(pids, func(pid uint32) bool { return !kill.IsMonitor(int(pid)) })
+	case grant.Flags.Has(fencetable.OfProcess):
+		pids = slices.DeleteFunc(pids, func(pid uint32) bool { return pid != grant.Data.PID || s.isSpared(pid, grant.Data) })
 	default:
-		pids = s.dropSpared(pids, hold.Data)
+		pids = s.dropSpared(pids, grant.Data)
 	}
 
 	for _, pid := range pids {
@@ -85,18 +85,18 @@ func (s *search) findTargets(hold roster.Copy[roster.Hold], file roster.Copy[ros
 
 func maySignal(pid uint32) bool { return !errors.Is(unix.Kill(int(pid), 0), unix.EPERM) }
 
-func (s *search) isSpared(pid uint32, hold roster.Hold) bool {
-	return pid == 1 || pid == hold.Revoker || pid == hold.Successor || slices.Contains(s.Spared, pid) || s.isInteractiveShell(pid)
+func (s *search) isSpared(pid uint32, grant fencetable.Grant) bool {
+	return pid == 1 || pid == grant.Revoker || pid == grant.Successor || slices.Contains(s.Spared, pid) || s.isInteractiveShell(pid)
 }
 
 // dropSpared removes the processes that are spared. A spared process passes the descriptor on to
 // whatever it starts. Its jobs are terminated if they started while it had the lock.
-func (s *search) dropSpared(pids []uint32, hold roster.Hold) []uint32 {
-	others := slices.DeleteFunc(slices.Clone(pids), func(pid uint32) bool { return s.isSpared(pid, hold) })
+func (s *search) dropSpared(pids []uint32, grant fencetable.Grant) []uint32 {
+	others := slices.DeleteFunc(slices.Clone(pids), func(pid uint32) bool { return s.isSpared(pid, grant) })
 	if len(others) == len(pids) {
 		return others
 	}
-	return slices.DeleteFunc(others, func(pid uint32) bool { return !s.mayHaveStartedBefore(pid, hold.LostAt) })
+	return slices.DeleteFunc(others, func(pid uint32) bool { return !s.mayHaveStartedBefore(pid, grant.LostAt) })
 }
 
 // FindSpared returns the descendants of the given holders that must not be terminated with them. Each
@@ -132,7 +132,7 @@ func FindSpared(holders map[*kill.Process]time.Duration) (spared []int) {
 type mountTables map[uint32][]mountinfo.Mount
 
 // pathOf returns the path in the tree of the resource that a descriptor locks.
-func (m mountTables) pathOf(r process.Reference, file roster.Copy[roster.File]) string {
+func (m mountTables) pathOf(r process.Reference, file fencetable.Copy[fencetable.File]) string {
 	if m[r.PID] == nil {
 		text, _ := os.ReadFile(procPath(r.PID, "mountinfo")) // empty if the process has exited
 		m[r.PID] = mountinfo.Parse(string(text))
@@ -148,7 +148,7 @@ func (m mountTables) pathOf(r process.Reference, file roster.Copy[roster.File]) 
 		}
 	}
 
-	if at := strings.LastIndexByte(name, '@'); at >= 0 && file.Flags.Has(roster.Alias) {
+	if at := strings.LastIndexByte(name, '@'); at >= 0 && file.Flags.Has(fencetable.Alias) {
 		name = name[:at]
 	}
 	if path.Base(name) == ".lock" {

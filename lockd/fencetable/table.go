@@ -1,4 +1,4 @@
-package roster
+package fencetable
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 
 // The file is a sequence of chunks. The first starts with the Header, and the rest is slots.
 const (
-	layout      = 2 // change it whenever Header, File or Hold changes
+	layout      = 2 // change it whenever Header, File or Grant changes
 	slotSize    = 104
 	chunkSlots  = 8192 // so that a chunk is a multiple of every page size
 	chunkSize   = slotSize * chunkSlots
@@ -31,7 +31,7 @@ type slot struct {
 // These fail to compile if a record does not fit into a slot.
 const (
 	_ = slotSize - unsafe.Sizeof(Record[File]{})
-	_ = slotSize - unsafe.Sizeof(Record[Hold]{})
+	_ = slotSize - unsafe.Sizeof(Record[Grant]{})
 )
 
 // The Header describes the daemon.
@@ -51,8 +51,8 @@ func (h *Header) Lease() (end, ttl time.Duration) {
 	return time.Duration(h.LeaseEnd.Load()), time.Duration(h.SessionTTL.Load())
 }
 
-// A Roster is one process's mapping of a roster file. It is safe for concurrent use.
-type Roster struct {
+// A Table is one process's mapping of a fence table file. It is safe for concurrent use.
+type Table struct {
 	*Header
 	file *os.File
 
@@ -61,10 +61,10 @@ type Roster struct {
 	free   []*slot
 }
 
-// Create turns an empty file into a roster. The file should be in memory, so that no store waits for
+// Create turns an empty file into a fence table. The file should be in memory, so that no store waits for
 // a disk.
-func Create(file *os.File) (*Roster, error) {
-	r := &Roster{file: file}
+func Create(file *os.File) (*Table, error) {
+	r := &Table{file: file}
 	if err := r.grow(); err != nil {
 		return nil, err
 	}
@@ -74,8 +74,8 @@ func Create(file *os.File) (*Roster, error) {
 	return r, nil
 }
 
-// Open maps a roster that another process has created.
-func Open(file *os.File) (*Roster, error) {
+// Open maps a fence table that another process has created.
+func Open(file *os.File) (*Table, error) {
 	info, err := file.Stat()
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func Open(file *os.File) (*Roster, error) {
 	if info.Size() < chunkSize {
 		return nil, errOtherLayout
 	}
-	r := &Roster{file: file}
+	r := &Table{file: file}
 	if err := r.mapChunk(); err != nil {
 		return nil, err
 	}
@@ -95,10 +95,10 @@ func Open(file *os.File) (*Roster, error) {
 	return r, nil
 }
 
-var errOtherLayout = errors.New("the roster is from another version")
+var errOtherLayout = errors.New("the fence table is from another version")
 
-// Unmap frees the mapping. Neither the roster nor its records may be used afterwards.
-func (r *Roster) Unmap() {
+// Unmap frees the mapping. Neither the fence table nor its records may be used afterwards.
+func (r *Table) Unmap() {
 	for _, chunk := range r.chunks {
 		_ = unix.Munmap(chunk) // it fails only for an invalid address
 	}
@@ -106,7 +106,7 @@ func (r *Roster) Unmap() {
 }
 
 // grow appends a chunk. It allocates the pages, because a store to a full tmpfs raises SIGBUS.
-func (r *Roster) grow() error {
+func (r *Table) grow() error {
 	var err error = unix.EINTR
 	for err == unix.EINTR {
 		err = unix.Fallocate(int(r.file.Fd()), 0, int64(len(r.chunks))*chunkSize, chunkSize)
@@ -117,7 +117,7 @@ func (r *Roster) grow() error {
 	return r.mapChunk()
 }
 
-func (r *Roster) mapChunk() error {
+func (r *Table) mapChunk() error {
 	chunk, err := unix.Mmap(int(r.file.Fd()), int64(len(r.chunks))*chunkSize, chunkSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return fmt.Errorf("map shared memory: %w", err)
@@ -131,7 +131,7 @@ func slotAt(chunks [][]byte, index uint32) *slot {
 }
 
 // allocate returns a free slot.
-func (r *Roster) allocate() (*slot, error) {
+func (r *Table) allocate() (*slot, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if last := len(r.free) - 1; last >= 0 {
@@ -150,7 +150,7 @@ func (r *Roster) allocate() (*slot, error) {
 }
 
 // Add adds a record. It fails if there is no room in shared memory.
-func Add[T File | Hold](r *Roster, c Copy[T]) (*Record[T], error) {
+func Add[T File | Grant](r *Table, c Copy[T]) (*Record[T], error) {
 	s, err := r.allocate()
 	if err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func Add[T File | Hold](r *Roster, c Copy[T]) (*Record[T], error) {
 }
 
 // Remove removes a record, which must not be used afterwards.
-func Remove[T File | Hold](r *Roster, record *Record[T]) {
+func Remove[T File | Grant](r *Table, record *Record[T]) {
 	nextUse := record.state.Load()>>32 + 1
 	record.state.Store(nextUse << 32)
 	r.mu.Lock()
@@ -171,7 +171,7 @@ func Remove[T File | Hold](r *Roster, record *Record[T]) {
 }
 
 // All returns the records of one kind. It may miss those that are added meanwhile.
-func All[T File | Hold](r *Roster) iter.Seq[Seen[T]] {
+func All[T File | Grant](r *Table) iter.Seq[Seen[T]] {
 	return func(yield func(Seen[T]) bool) {
 		chunks, count := r.mapAll()
 		kind := kindOf[T]()
@@ -192,7 +192,7 @@ func All[T File | Hold](r *Roster) iter.Seq[Seen[T]] {
 
 // mapAll maps the chunks that the daemon has added. It returns the chunks and how many of their
 // slots have been used.
-func (r *Roster) mapAll() (chunks [][]byte, count uint32) {
+func (r *Table) mapAll() (chunks [][]byte, count uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	count = r.slotCount.Load()
@@ -204,9 +204,9 @@ func (r *Roster) mapAll() (chunks [][]byte, count uint32) {
 	return r.chunks, count
 }
 
-func kindOf[T File | Hold]() Flags {
+func kindOf[T File | Grant]() Flags {
 	if _, ok := any((*T)(nil)).(*File); ok {
 		return isFile
 	}
-	return isHold
+	return isGrant
 }

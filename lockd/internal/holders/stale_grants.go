@@ -7,14 +7,14 @@ package holders
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/roster"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A staleHold is a lost lock whose holder may still be running.
-type staleHold struct {
-	record  *HoldRecord
+// A staleGrant is a lost lock whose holder may still be running.
+type staleGrant struct {
+	record  *GrantRecord
 	owner   *Entry        // nil if no descriptor of this daemon refers to it
 	places  []place       // where it is in the index
 	evicted chan struct{} // closed when the holder is dead; nil until it is being terminated
@@ -34,10 +34,10 @@ const (
 	onRanges
 )
 
-// staleHolds indexes the stale holds, so that a request is checked in time proportional to its depth.
-type staleHolds struct {
-	byRecord map[*HoldRecord]*staleHold
-	byPlace  map[place]map[*staleHold]bool
+// staleGrants indexes the stale grants, so that a request is checked in time proportional to its depth.
+type staleGrants struct {
+	byRecord map[*GrantRecord]*staleGrant
+	byPlace  map[place]map[*staleGrant]bool
 }
 
 // nameOf hashes a node's directory and name with FNV-1a.
@@ -50,9 +50,9 @@ func nameOf(n *state.Node) uint64 {
 	return hash
 }
 
-func (s *staleHolds) add(v *state.View, record *HoldRecord, owner *Entry) {
-	x := &staleHold{record: record, owner: owner}
-	if record.Flags().Has(roster.Ranges) {
+func (s *staleGrants) add(v *state.View, record *GrantRecord, owner *Entry) {
+	x := &staleGrant{record: record, owner: owner}
+	if record.Flags().Has(fencetable.Ranges) {
 		x.places = []place{{record.Data.Name, onRanges}}
 	} else {
 		x.places = []place{{record.Data.Name, onResource}}
@@ -64,13 +64,13 @@ func (s *staleHolds) add(v *state.View, record *HoldRecord, owner *Entry) {
 	s.byRecord[record] = x
 	for _, p := range x.places {
 		if s.byPlace[p] == nil {
-			s.byPlace[p] = map[*staleHold]bool{}
+			s.byPlace[p] = map[*staleGrant]bool{}
 		}
 		s.byPlace[p][x] = true
 	}
 }
 
-func (s *staleHolds) remove(x *staleHold) {
+func (s *staleGrants) remove(x *staleGrant) {
 	if x.owner != nil {
 		s.detach(x.owner)
 	}
@@ -83,14 +83,14 @@ func (s *staleHolds) remove(x *staleHold) {
 	}
 }
 
-// detach makes e's stale hold independent of e.
-func (s *staleHolds) detach(e *Entry) {
-	s.byRecord[e.hold].owner = nil
-	e.hold = nil
+// detach makes e's stale grant independent of e.
+func (s *staleGrants) detach(e *Entry) {
+	s.byRecord[e.grant].owner = nil
+	e.grant = nil
 }
 
-// findConflicts returns the stale holds that a lock on ino would conflict with.
-func (s *staleHolds) findConflicts(v *state.View, ino uint64, mode queue.Mode) (found []*staleHold) {
+// findConflicts returns the stale grants that a lock on ino would conflict with.
+func (s *staleGrants) findConflicts(v *state.View, ino uint64, mode queue.Mode) (found []*staleGrant) {
 	if len(s.byRecord) == 0 {
 		return nil
 	}
@@ -119,11 +119,11 @@ func (s *staleHolds) findConflicts(v *state.View, ino uint64, mode queue.Mode) (
 
 // forgetStale handles the unlock or close of a lost lock. Its holder need not be terminated anymore.
 func (r *Registry) forgetStale(e *Entry) {
-	x := r.stale.byRecord[e.hold]
+	x := r.stale.byRecord[e.grant]
 	r.stale.detach(e)
 	if x.evicted == nil {
 		r.stale.remove(x)
-		roster.Remove(r.roster, x.record)
+		fencetable.Remove(r.table, x.record)
 	}
 }
 
@@ -145,7 +145,7 @@ func (r *Registry) ApplyOptOut(ino uint64) {
 		}
 		if isCovered && x.evicted == nil {
 			r.stale.remove(x)
-			roster.Remove(r.roster, record)
+			fencetable.Remove(r.table, record)
 		}
 	}
 }
@@ -157,26 +157,26 @@ func (r *Registry) HasStaleConflict(ino uint64, mode queue.Mode) bool {
 }
 
 // EvictConflicts terminates the holders of the lost locks that a lock on ino would conflict with,
-// except for the next holder's own process. It then calls grant, under the mutex.
-func (r *Registry) EvictConflicts(ino uint64, mode queue.Mode, next uint32, grant func()) {
+// except for the next holder's own process. It then calls onEvicted, under the mutex.
+func (r *Registry) EvictConflicts(ino uint64, mode queue.Mode, next uint32, onEvicted func()) {
 	r.host.AssertHeld()
 	all := r.evict(r.stale.findConflicts(r.host.View(), ino, mode), next, 0)
 	r.goTask(func() {
 		r.awaitEvictions(all)
 		r.lockAndUpdateTime()
 		defer r.host.Unlock()
-		grant()
+		onEvicted()
 	})
 }
 
 // evict starts terminating the given holders, and returns a channel for each that is closed when it
 // is dead or one session TTL has passed.
-func (r *Registry) evict(holds []*staleHold, next uint32, flags roster.Flags) (all []chan struct{}) {
-	for _, x := range holds {
+func (r *Registry) evict(grants []*staleGrant, next uint32, flags fencetable.Flags) (all []chan struct{}) {
+	for _, x := range grants {
 		if x.evicted == nil {
 			x.evicted = make(chan struct{})
 			x.record.Data.Successor = next
-			x.record.Set(roster.Due | flags)
+			x.record.Set(fencetable.Due | flags)
 			r.goTask(func() { r.finishEviction(x) })
 		}
 		all = append(all, x.evicted)
@@ -184,7 +184,7 @@ func (r *Registry) evict(holds []*staleHold, next uint32, flags roster.Flags) (a
 	return all
 }
 
-func (r *Registry) finishEviction(x *staleHold) {
+func (r *Registry) finishEviction(x *staleGrant) {
 	select {
 	case <-r.defaultGuard.AwaitIdle(x.record):
 	case <-r.cfg.Stopped:
@@ -194,7 +194,7 @@ func (r *Registry) finishEviction(x *staleHold) {
 	r.host.Lock()
 	defer r.host.Unlock()
 	r.stale.remove(x)
-	roster.Remove(r.roster, x.record)
+	fencetable.Remove(r.table, x.record)
 	close(x.evicted)
 }
 
@@ -210,6 +210,6 @@ func (r *Registry) awaitEvictions(all []chan struct{}) {
 // evictAll kills the holders of all lost locks.
 func (r *Registry) evictAll() {
 	for _, x := range r.stale.byRecord {
-		r.evict([]*staleHold{x}, 0, roster.Urgent)
+		r.evict([]*staleGrant{x}, 0, fencetable.Urgent)
 	}
 }

@@ -1,4 +1,4 @@
-package roster
+package fencetable
 
 import (
 	"sync/atomic"
@@ -12,7 +12,7 @@ type Flags uint32
 
 const (
 	isFile Flags = 1 << iota
-	isHold
+	isGrant
 
 	// The flags of a File:
 
@@ -23,11 +23,11 @@ const (
 	Written      // a program has written through it
 	OpenerClosed // its opener has closed a descriptor of it, and may have none left
 	Waiting      // a thread is waiting for a lock through it
-	Promised     // its watcher has promised to stop within a grace period
+	Promised     // its listener has promised to stop within a grace period
 	IgnoresLoss  // its holders are never terminated
 	Disconnected // its mount has ended
 
-	// The flags of a Hold:
+	// The flags of a Grant:
 
 	Held        // the holder has not released it, although it may be Lost
 	Ranges      // it stands for byte ranges
@@ -70,8 +70,8 @@ type File struct {
 	Heirs    [4]uint32
 }
 
-// A Hold describes a lock that is held through a File.
-type Hold struct {
+// A Grant describes a lock that is held through a File.
+type Grant struct {
 	File   FileID
 	Name   uint64 // identifies the resource's name, because an ephemeral file changes its inode
 	Parent uint64 // the resource's directory
@@ -122,8 +122,8 @@ var causeTexts = [...]string{
 
 func (c Cause) String() string { return causeTexts[c] }
 
-// A Record is a File or a Hold in shared memory. The daemon may change Data under its mutex.
-type Record[T File | Hold] struct {
+// A Record is a File or a Grant in shared memory. The daemon may change Data under its mutex.
+type Record[T File | Grant] struct {
 	// state has the flags in its low half. The high half counts the uses of the slot, so that the
 	// guard never mistakes a later record for the one that it has read.
 	state atomic.Uint64
@@ -145,13 +145,13 @@ func (r *Record[T]) IsBusy() bool { return r.Flags().Has(Due | Terminating) }
 func (r *Record[T]) Copy() Copy[T] { return Copy[T]{Flags: r.Flags(), Data: r.Data} }
 
 // A Copy is the contents of a record at one time.
-type Copy[T File | Hold] struct {
+type Copy[T File | Grant] struct {
 	Flags Flags
 	Data  T
 }
 
 // A Seen is a copy of a record that also refers back to it.
-type Seen[T File | Hold] struct {
+type Seen[T File | Grant] struct {
 	Copy[T]
 	record *Record[T]
 	use    uint32

@@ -1,0 +1,90 @@
+// This file starts the process that runs the guard of the default fence.
+
+package guard
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/fencetable"
+)
+
+// defaultArgument is the argv[1] of a default guard.
+const defaultArgument = "default"
+
+// DefaultOptions are the arguments of StartDefault.
+type DefaultOptions struct {
+	DataDir, LogFormat string
+	Host               string // for the history
+
+	Table     *os.File
+	TablePath string // removed once nobody needs it; empty if the fence table has no name
+
+	// Link is one end of a socket pair. A byte from the daemon says that a grant is due, and one from
+	// the guard that it has finished with a grant. EOF tells the guard that the daemon has exited.
+	Link *os.File
+}
+
+// StartDefault starts a default guard. The guard is in force as soon as StartDefault returns, because
+// it misses nothing while it starts.
+func StartDefault(o DefaultOptions) (*os.Process, error) {
+	process := exec.Command("/proc/self/exe")
+	process.Args = []string{processName, defaultArgument}
+	process.Env = []string{"GOMAXPROCS=4", "FORMAT=" + o.LogFormat, "HOST=" + o.Host, "TABLE=" + o.TablePath}
+	process.Dir = o.DataDir
+	process.Stderr = os.Stderr
+	process.ExtraFiles = []*os.File{o.Table, o.Link}
+	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Ctrl-C does not reach it
+	err := process.Start()
+	return process.Process, err
+}
+
+// defaultMain is a default guard's main function, and returns its exit code.
+func defaultMain() int {
+	if err := runDefault(); err != nil {
+		fmt.Fprintln(os.Stderr, processName+":", err)
+		return 1
+	}
+	return 0
+}
+
+func runDefault() error {
+	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
+	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // only for process listings
+
+	shared, err := fencetable.Open(os.NewFile(3, "fence-table"))
+	if err != nil {
+		return fmt.Errorf("open the fence table: %w", err)
+	}
+	timer, err := boottime.NewTimer()
+	if err != nil {
+		return err
+	}
+	daemon, err := unix.GetsockoptUcred(4, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	if err != nil {
+		return fmt.Errorf("identify the daemon: %w", err)
+	}
+	g := &defaultGuard{
+		table: shared, link: os.NewFile(4, "link"), host: os.Getenv("HOST"), log: newLogger(os.Getenv("FORMAT"), stderr), disk: newWorker(),
+		spared: []uint32{uint32(daemon.Pid), uint32(os.Getpid())}, active: map[*fencetable.Record[fencetable.Grant]]bool{},
+		lookAgain: make(chan struct{}, 1),
+	}
+	if err := errors.Join(lockMemory(), raisePriority()); err != nil {
+		g.log.Debug("the guard of the default fence may be late on a busy machine", "why", err)
+	}
+
+	g.run(timer)
+	if !g.hasStaleGrants() {
+		_ = os.Remove(os.Getenv("TABLE")) // the next daemon may have done so
+	}
+	g.disk.finish()
+	stderr.Flush(finishTimeout)
+	return nil
+}
