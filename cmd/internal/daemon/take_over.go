@@ -19,6 +19,7 @@ import (
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/reexec"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -29,6 +30,9 @@ import (
 // nothing, and can be canceled through ctx.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.isReloaded = true
+	if len(d.o.Mounts) > 0 {
+		reexec.Prepare() // the guards start while requests are paused
+	}
 	log := new(pendingLog)
 	next, since, err := d.obtainMounts(ctx, log)
 	if err != nil {

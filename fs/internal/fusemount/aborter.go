@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/fusectl"
 	"github.com/lockfs/lockfs/fs/internal/thread"
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // aborter is a helper process that aborts the FUSE connection if the daemon is killed.
@@ -27,7 +27,7 @@ import (
 // daemon therefore closes the pipe, even if other threads are stuck. The aborter takes no action
 // unless arm has been called.
 type aborter struct {
-	process  *exec.Cmd
+	process  *os.Process
 	lifeline *thread.Thread // owns the write end of the pipe
 	pipe     int            // the write end's descriptor, valid on lifeline
 }
@@ -55,24 +55,23 @@ func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter
 	defer r.Close()
 	defer w.Close()
 
-	g := &aborter{process: exec.Command("/proc/self/exe"), pipe: int(w.Fd())}
-	g.process.Args = []string{aborterName, mountPoint}
+	args := []string{aborterName, mountPoint}
 	if _, isJSON := log.Handler().(*slog.JSONHandler); isJSON {
-		g.process.Args = append(g.process.Args, aborterJSONFlag)
+		args = append(args, aborterJSONFlag)
 	}
-	g.process.Stdin = r
-	g.process.Stdout = abort
-	g.process.Stderr = os.Stderr
-	g.process.Dir = "/"
-	g.process.Env = []string{}
-	// Give the process its own session, so that closing the terminal does not kill it.
-	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 
+	g := &aborter{pipe: int(w.Fd())}
 	g.lifeline, err = thread.New(g.pipe)
 	if err != nil {
 		return nil, fmt.Errorf("start the aborter's lifeline thread: %w", err)
 	}
-	if err := g.process.Start(); err != nil {
+	g.process, err = reexec.Start(args, &os.ProcAttr{
+		Dir:   "/",
+		Env:   []string{},
+		Files: []*os.File{r, abort, os.Stderr},
+		Sys:   &syscall.SysProcAttr{Setsid: true}, // so that closing the terminal does not kill it
+	})
+	if err != nil {
 		g.lifeline.Close()
 		return nil, err
 	}
@@ -99,15 +98,15 @@ func (m *Mount) ArmAborter() {
 // later, to reap the process and free its thread and descriptors.
 func (m *Mount) DisarmAborter() {
 	if m.aborter != nil {
-		_ = m.aborter.process.Process.Kill() // fails only if the process has already exited
+		_ = m.aborter.process.Kill() // fails only if the process has already exited
 	}
 }
 
 // stop kills the aborter and then stops the thread that holds its pipe open. In the opposite order,
 // the aborter would see the pipe close and abort the connection.
 func (g *aborter) stop() {
-	_ = g.process.Process.Kill() // fails only if the process has already exited
-	_ = g.process.Wait()         // reports the kill
+	_ = g.process.Kill()    // fails only if the process has already exited
+	_, _ = g.process.Wait() // reports the kill
 	g.lifeline.Close()
 	<-g.lifeline.Exited()
 }

@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/socket"
@@ -55,18 +53,12 @@ func start(dataDir, logFormat string) error {
 	}
 	defer r.Close()
 
-	process := exec.Command("/proc/self/exe")
-	process.Args = []string{processName, logFormat}
-	process.Dir, process.Env = dataDir, []string{"PATH=" + commandPath, "GOMAXPROCS=4"}
-	process.Stdout, process.Stderr = w, os.Stderr
-	// Use a new session, so that closing the terminal does not kill the guard.
-	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err = process.Start()
+	process, err := startProcess(logFormat, dataDir, []string{"PATH=" + commandPath}, w)
 	w.Close()
 	if err != nil {
 		return err
 	}
-	go func() { _ = process.Wait() }()                  // callers detect the exit through their connection
+	go func() { _, _ = process.Wait() }()               // callers detect the exit through their connection
 	_ = r.SetReadDeadline(time.Now().Add(startTimeout)) // pipes support deadlines
 	text, err := io.ReadAll(r)
 	if err == nil && string(text) != startedLine {

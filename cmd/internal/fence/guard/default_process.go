@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -35,15 +33,8 @@ type DefaultOptions struct {
 // StartDefault starts a default guard. The guard is in force as soon as StartDefault returns, because
 // it misses nothing while it starts.
 func StartDefault(o DefaultOptions) (*os.Process, error) {
-	process := exec.Command("/proc/self/exe")
-	process.Args = []string{processName, defaultArgument}
-	process.Env = []string{"GOMAXPROCS=4", "FORMAT=" + o.LogFormat, "HOST=" + o.Host, "TABLE=" + o.TablePath}
-	process.Dir = o.DataDir
-	process.Stderr = os.Stderr
-	process.ExtraFiles = []*os.File{o.Table, o.Link}
-	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Ctrl-C does not reach it
-	err := process.Start()
-	return process.Process, err
+	environment := []string{"FORMAT=" + o.LogFormat, "HOST=" + o.Host, "TABLE=" + o.TablePath}
+	return startProcess(defaultArgument, o.DataDir, environment, nil, o.Table, o.Link)
 }
 
 // defaultMain is a default guard's main function, and returns its exit code.

@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"os/signal"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -16,6 +18,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/lockd/reexec"
 	"github.com/lockfs/lockfs/lockd/spool"
 )
 
@@ -25,6 +28,22 @@ const processName = "fence-guard"
 
 // startedLine is the only thing that a guard prints to standard output, unless it fails to start.
 const startedLine = "started\n"
+
+// startProcess starts a guard of either kind. If stdout is nil, the guard's output is discarded. The
+// extra files get the descriptors from 3 on.
+func startProcess(argument, dataDir string, environment []string, stdout *os.File, extra ...*os.File) (*os.Process, error) {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer null.Close()
+	return reexec.Start([]string{processName, argument}, &os.ProcAttr{
+		Dir:   dataDir,
+		Env:   append(environment, "GOMAXPROCS=4"),
+		Files: append([]*os.File{null, cmp.Or(stdout, null), os.Stderr}, extra...),
+		Sys:   &syscall.SysProcAttr{Setsid: true}, // so that neither Ctrl-C nor a hangup reaches it
+	})
+}
 
 // init runs the guard instead of main if this process was started by Connect. This works in any
 // program that imports the package. The guard's working directory is the data directory.
