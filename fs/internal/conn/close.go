@@ -64,8 +64,9 @@ func (l *Loop) Close() error {
 	go func() {
 		defer close(awake)
 		defer unix.Close(root)
-		var st unix.Statfs_t
-		_ = unix.Fstatfs(root, &st) // fails, because the connection is being closed
+		// The mount has no path any more, and the caller's thread has its own descriptors.
+		path := fmt.Sprint("/proc/self/fd/", root)
+		l.ownCaller.do(func() { _ = unix.Statfs(path, new(unix.Statfs_t)) }) // fails, because the connection is being closed
 	}()
 	<-l.done
 	<-awake
@@ -105,6 +106,7 @@ func (l *Loop) closeUnreachable() error {
 func (l *Loop) closeDevice() {
 	l.closeOnce.Do(func() {
 		l.device.close()
+		l.ownCaller.close()
 		l.mount.StopAborter()
 	})
 }

@@ -142,31 +142,36 @@ func (l *Loop) AwaitEarlierRequests(ctx context.Context) error {
 // Before the system call, announce receives the ID of the thread that will make it. The loop uses
 // that ID to tell this STATFS from those of other programs.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
+	answered := make(chan error, 1)
+	go func() {
+		var err error
+		l.ownCaller.do(func() { err = l.statRoot(announce) })
+		answered <- err
+	}()
+
+	select {
+	case err := <-answered:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("mount %s: not responding: %w", l.mount.MountPoint(), ctx.Err())
+	}
+}
+
+// statRoot makes the system calls of sendMarker.
+func (l *Loop) statRoot(announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
 		return fmt.Errorf("mount %s: it was unmounted or another mount covers it, but programs still have files open there; stop those programs",
 			l.mount.MountPoint())
 	}
+	defer unix.Close(root)
 
-	answered := make(chan error, 1)
-	go func() {
-		defer unix.Close(root)
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		announce(uint32(unix.Gettid()))
-		var st unix.Statfs_t
-		answered <- unix.Fstatfs(root, &st)
-	}()
-
-	select {
-	case err := <-answered:
-		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
-			return fmt.Errorf("mount %s: the connection has ended: %w", l.mount.MountPoint(), err)
-		}
-		return nil // any reply will do, even an error
-	case <-ctx.Done():
-		return fmt.Errorf("mount %s: not responding: %w", l.mount.MountPoint(), ctx.Err())
+	announce(uint32(unix.Gettid()))
+	err := unix.Fstatfs(root, new(unix.Statfs_t))
+	if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
+		return fmt.Errorf("mount %s: the connection has ended: %w", l.mount.MountPoint(), err)
 	}
+	return nil // any reply will do, even an error
 }
 
 // Resume lifts a suspension in this process. Waiting handlers may continue, and the deferred

@@ -89,6 +89,7 @@ type Loop struct {
 	handshake  handshake
 	requests   requestCounts
 	suspension suspension
+	ownCaller  ownCaller
 
 	interruptRetries atomic.Uint64  // number of EAGAIN replies to INTERRUPT
 	delayedReplies   sync.WaitGroup // pending delayed replies to INTERRUPT
