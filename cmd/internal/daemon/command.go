@@ -29,7 +29,8 @@ VIEW selects how programs see the tree at a mount point. The default is the lock
 
 As root, the daemon first makes each mount point immutable, so that no program locks a local file
 there while the daemon is down. It moves empty files aside, and refuses a directory that contains
-data. The flag stays after the daemon stops; chattr -i removes it.
+data. The flag stays after the daemon stops; chattr -i removes it. Without root, the daemon takes
+away the directory's write permissions instead.
 
 Every flag can also be set in the environment (LOCKFS_DATA_DIR for --data-dir) or in the TOML file
 named by --config. Flags override the environment, which overrides the file.

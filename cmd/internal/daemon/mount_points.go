@@ -14,16 +14,18 @@ import (
 )
 
 // While no daemon is mounted, programs could lock local files in a mount point, and such locks
-// exclude no other host. A daemon that runs as root prevents that, with package mountpoint.
+// exclude no other host. The daemon prevents that, with package mountpoint.
 
-func shouldProtectMountPoints(o *settings.Options) bool {
+// refusesContents reports whether the daemon refuses a mount point that contains data. Without root,
+// it only warns.
+func refusesContents(o *settings.Options) bool {
 	return o.ProtectMountPoint && os.Geteuid() == 0
 }
 
 // checkMountPointContents returns an error if a mount point contains data. Such a directory was
 // probably given by mistake, and its files could be locked however it is protected.
 func checkMountPointContents(o *settings.Options) error {
-	if !shouldProtectMountPoints(o) {
+	if !refusesContents(o) {
 		return nil
 	}
 	for _, m := range o.Mounts {
@@ -40,11 +42,27 @@ func checkMountPointContents(o *settings.Options) error {
 // protectMountPoints protects all mount points, and logs how to undo that. It returns a warning for
 // each one that stays unprotected.
 func protectMountPoints(o *settings.Options, log *slog.Logger) (warnings []string) {
-	if !shouldProtectMountPoints(o) {
+	return protectEach(o, log, mountpoint.Protect)
+}
+
+// protectWhileStarting is like protectMountPoints, for a daemon that is about to mount. It must be
+// followed by endStart.
+func protectWhileStarting(o *settings.Options, log *slog.Logger) (warnings []string) {
+	return protectEach(o, log, mountpoint.ProtectWhileStarting)
+}
+
+func endStart(o *settings.Options) {
+	for _, m := range o.Mounts {
+		mountpoint.EndStart(m.Dir)
+	}
+}
+
+func protectEach(o *settings.Options, log *slog.Logger, protect func(path string) (mountpoint.Protection, error)) (warnings []string) {
+	if !o.ProtectMountPoint {
 		return nil
 	}
 	for _, m := range o.Mounts {
-		p, err := mountpoint.Protect(m.Dir)
+		p, err := protect(m.Dir)
 		if len(p.MovedFiles) > 0 {
 			log.Warn("moved local files aside; any locks that programs took on them while no daemon was running did not exclude other hosts",
 				"mount", m.Dir, "files", strings.Join(p.MovedFiles[:min(len(p.MovedFiles), maxLoggedFiles)], " "), "to", p.MovedTo)
@@ -54,7 +72,7 @@ func protectMountPoints(o *settings.Options, log *slog.Logger) (warnings []strin
 		switch {
 		case errors.Is(err, mountpoint.ErrCovered):
 			log.Debug("the mount point will be protected when it is unmounted", "mount", m.Dir, "err", err)
-		case hasData:
+		case hasData && refusesContents(o):
 			warnings = append(warnings, "the next start will refuse the mount point "+m.Dir+", because "+err.Error()+
 				"; stop the daemon, and move the contents away")
 		case err != nil:
@@ -70,9 +88,9 @@ func protectMountPoints(o *settings.Options, log *slog.Logger) (warnings []strin
 const maxLoggedFiles = 5
 
 // warnOfMountPoint inspects an unprotected directory before the daemon mounts over it. It logs a
-// warning if local files exist, or if they could be created although nobody has asked for that.
+// warning if local files exist.
 func (d *daemon) warnOfMountPoint(dir string) {
-	if shouldProtectMountPoints(d.o) {
+	if d.o.ProtectMountPoint {
 		return
 	}
 	var st unix.Statx_t
@@ -86,10 +104,5 @@ func (d *daemon) warnOfMountPoint(dir string) {
 			d.log.Warn("the mount hides local files; any locks that programs took on them while no daemon was running did not exclude other hosts",
 				"mount", dir, "files", strings.Join(names, " "))
 		}
-	}
-
-	hasOtherHosts := len(d.o.Join) > 0 || d.host.View().HostCount() > 1
-	if d.o.ProtectMountPoint && hasOtherHosts {
-		d.log.Warn("while no daemon is running, programs can lock local files in the mount point; only a daemon that runs as root prevents that", "mount", dir)
 	}
 }

@@ -73,6 +73,21 @@ func (d *bareDirectory) close() {
 	_ = d.root.Close()
 }
 
+// setSealed forbids or allows new files in the directory, in the best way that this process has.
+func (d *bareDirectory) setSealed(isSealed bool) error {
+	if os.Geteuid() == 0 {
+		return d.setImmutable(isSealed)
+	}
+	info, err := d.file.Stat()
+	if err != nil {
+		return err
+	}
+	if isSealed {
+		return d.file.Chmod(info.Mode() &^ 0o222)
+	}
+	return d.file.Chmod(info.Mode() | 0o200)
+}
+
 // immutableFlag is FS_IMMUTABLE_FL of linux/fs.h.
 const immutableFlag = 0x10
 
@@ -105,9 +120,14 @@ func (d *bareDirectory) isPlaceholder() bool {
 	return d.place.IsMountPoint() && d.place.Mount.Type == "tmpfs"
 }
 
-// mountPlaceholder mounts an empty read-only tmpfs. Its source differs from that of a line in
-// /etc/fstab, or mount -a would take it for the lockfs mount.
+const (
+	// placeholderSource differs from the source in /etc/fstab, or mount -a would take the placeholder
+	// for the lockfs mount.
+	placeholderSource = "lockfs-is-not-mounted"
+	placeholderFlags  = unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+)
+
+// mountPlaceholder mounts an empty read-only tmpfs.
 func mountPlaceholder(path string) error {
-	const flags = unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
-	return unix.Mount("lockfs-is-not-mounted", path, "tmpfs", flags, "mode=755,size=4k")
+	return unix.Mount(placeholderSource, path, "tmpfs", placeholderFlags, "mode=755,size=4k")
 }

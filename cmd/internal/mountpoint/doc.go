@@ -3,7 +3,8 @@
 // host.
 //
 // [Protect] makes the directory immutable, as chattr +i does. If it cannot, it mounts an empty
-// read-only tmpfs, and the daemon mounts on top of that. Either outlasts the daemon.
+// read-only tmpfs, and the daemon mounts on top of that. Either outlasts the daemon. Without root,
+// neither is possible, and Protect takes away the directory's write permissions instead.
 //
 // An immutable directory does not keep a program from locking a file that already exists, so such
 // files are moved into a subdirectory first. Nothing is ever removed.

@@ -3,6 +3,7 @@ package mountpoint
 import (
 	"errors"
 	"fmt"
+	"os"
 )
 
 // Protection describes a protected mount point.
@@ -29,9 +30,24 @@ func Check(path string) error {
 	return err
 }
 
-// Protect keeps programs from locking local files in a mount point. It needs root, and is safe to
-// repeat. If the directory contains data, Protect leaves it alone and returns a [ContentsError].
+// Protect keeps programs from locking local files in a mount point. It is safe to repeat. If the
+// directory contains data, Protect leaves it alone and returns a [ContentsError].
 func Protect(path string) (Protection, error) {
+	EndStart(path)
+	return protect(path, func(string) {})
+}
+
+// ProtectWhileStarting is like Protect, for a daemon that is about to mount. Until it has, the
+// directory does not pass for a mount point.
+func ProtectWhileStarting(path string) (Protection, error) {
+	if hasCurtain(path) {
+		return Protection{}, nil
+	}
+	return protect(path, mountCurtain)
+}
+
+// protect calls onPlaceholder as soon as it has found or mounted a placeholder.
+func protect(path string, onPlaceholder func(path string)) (Protection, error) {
 	dir, err := openBare(path)
 	if err != nil {
 		return Protection{}, err
@@ -44,13 +60,20 @@ func Protect(path string) (Protection, error) {
 	}
 	if len(strays) == 0 && dir.isReadOnly() {
 		if dir.isPlaceholder() {
+			onPlaceholder(path)
 			return Protection{Undo: "umount " + path}, nil
 		}
 		return Protection{}, nil
 	}
 
+	if os.Geteuid() != 0 {
+		p := Protection{Undo: "chmod u+w " + path}
+		err := dir.seal(strays, &p)
+		return p, err
+	}
+
 	p := Protection{Undo: "chattr -i " + path}
-	flagErr := dir.makeImmutable(strays, &p)
+	flagErr := dir.seal(strays, &p)
 	if _, hasData := errors.AsType[*ContentsError](flagErr); hasData || flagErr == nil {
 		return p, flagErr
 	}
@@ -62,26 +85,27 @@ func Protect(path string) (Protection, error) {
 	if err := mountPlaceholder(path); err != nil {
 		return p, fmt.Errorf("make it immutable: %w; mount a read-only tmpfs on it: %w", flagErr, err)
 	}
+	onPlaceholder(path)
 	return p, nil
 }
 
-// maxRounds limits how often makeImmutable starts over because a program has created another file.
+// maxRounds limits how often seal starts over because a program has created another file.
 const maxRounds = 10
 
-// makeImmutable moves the given files aside, records that in p, and sets the immutable flag.
-func (d *bareDirectory) makeImmutable(strays []string, p *Protection) error {
+// seal moves the given files aside, records that in p, and forbids new files.
+func (d *bareDirectory) seal(strays []string, p *Protection) error {
 	for range maxRounds {
 		if len(strays) > 0 {
-			_ = d.setImmutable(false) // if the flag stays, moveAside fails
+			_ = d.setSealed(false) // if it stays sealed, moveAside fails
 			if err := d.moveAside(strays, p); err != nil {
 				return err
 			}
 		}
-		if err := d.setImmutable(true); err != nil {
+		if err := d.setSealed(true); err != nil {
 			return err
 		}
 
-		// Only a listing of the immutable directory is final.
+		// Only a listing of the sealed directory is final.
 		var err error
 		strays, err = d.listStrays()
 		if err != nil || len(strays) == 0 {
