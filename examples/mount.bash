@@ -31,7 +31,7 @@ lockfs_may_mount() {
 }
 
 lockfs_check_machine() {
-	local container='start a container with --device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined'
+	local container='start a container with --device /dev/fuse --cap-add SYS_ADMIN --cap-add SYS_PTRACE --security-opt apparmor=unconfined'
 	if [ ! -c /dev/fuse ]; then
 		echo "needs Linux with FUSE, but there is no /dev/fuse; run sudo modprobe fuse, or $container" >&2
 		return 1

@@ -24,7 +24,7 @@ var commandsByTask = map[string][]helpGroup[string]{
 		{"Inspect and manage locks", []string{"ls", "why", "top", "jobs", "events", "deadlocks", "check", "revoke"}},
 		{"Publish and follow members and values", []string{"register", "watch", "services", "maintenance"}},
 		{"Use a lock that your shell holds", []string{"value", "convert", "notices", "token"}},
-		{"Set up a cluster", []string{"mount", "invite", "join", "init", "keygen", "cert"}},
+		{"Set up a cluster", []string{"mount", "standby", "invite", "join", "init", "keygen", "cert"}},
 		{"Operate a cluster", []string{"status", "hosts", "ready", "reload", "upgrade", "snapshot", "leave", "watchdog"}},
 		{"Other commands", []string{"bench", "completion", "version", "help"}},
 	},

@@ -71,7 +71,7 @@ func New() *cobra.Command {
 		run.Command(daemon.Version), run.HoldCommand(), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), jobsCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
-		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),
+		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), standbyCommand(), systemd.DependentsCommand(),
 		discovery.RegisterCommand(), discovery.WatchCommand(), servicesCommand(), maintenanceCommand(),
 		bench.Command(), versionCommand(), manCommand(), help,
 	)

@@ -40,6 +40,8 @@ spec:
     metadata:
       labels:
         app: lockfs
+      annotations:
+        kubectl.kubernetes.io/default-container: lockfs
     spec:
       hostPID: true # lets the daemon see processes in all pods, and hand over to the next pod
       hostNetwork: true
@@ -96,17 +98,38 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/lockfs
+            - name: shared-memory
+              mountPath: /dev/shm
             - name: mounts
               mountPath: /run/lockfs
               mountPropagation: Bidirectional
             - name: secret
               mountPath: /etc/lockfs
               readOnly: true
+        # If the daemon's container crashes, this one terminates the programs that have lost their locks.
+        - name: standby
+          image: lockfs:0.14.0-dev # the same as above
+          args: [standby]
+          resources:
+            requests:
+              cpu: 10m
+              memory: 32Mi
+          securityContext:
+            privileged: true # needed to inspect and kill the processes of other pods
+          volumeMounts:
+            - name: data
+              mountPath: /var/lib/lockfs
+            - name: shared-memory
+              mountPath: /dev/shm
       volumes:
         - name: data
           hostPath:
             path: /var/lib/lockfs
             type: DirectoryOrCreate
+        - name: shared-memory # where the standby and the next pod find the list of holders
+          hostPath:
+            path: /dev/shm
+            type: Directory
         - name: mounts # the mount point's parent, because a pod cannot start on a killed daemon's mount
           hostPath:
             path: /run/lockfs

@@ -72,6 +72,9 @@ func (d *daemon) defaultFenceFields() []fs.StatusField {
 	if d.host.UnrecordedCount() > 0 {
 		gaps = append(gaps, "some holders were not recorded, because /dev/shm was full")
 	}
+	if d.fence.LacksStandby() {
+		gaps = append(gaps, "holders would keep running after a crash of the daemon's container; run lockfs standby in a second one")
+	}
 	if gaps != nil {
 		facts = append(facts, fs.StatusField{Key: "default-fence-gap", Value: strings.Join(gaps, "; ")})
 	}

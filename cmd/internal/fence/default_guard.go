@@ -79,7 +79,7 @@ func (c *Client) AwaitIdle(grant *grantRecord) <-chan struct{} {
 // by itself after this process.
 func (g *defaultGuard) start(host string) {
 	g.file.retireOthers()
-	g.file.publish()
+	g.file.publish(host)
 	process, err := g.startProcess(host)
 	go func() {
 		for {

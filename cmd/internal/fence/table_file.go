@@ -30,11 +30,11 @@ type tableFile struct {
 // createTable returns a fence table in a file without a name, so that a reload that fails leaves nothing
 // behind. If /dev/shm is missing or full, it uses anonymous memory, which the next daemon cannot find.
 func createTable(dataDir string) (*tableFile, *fencetable.Table, error) {
-	var dir unix.Stat_t
-	if err := unix.Stat(dataDir, &dir); err != nil {
-		return nil, nil, &os.PathError{Op: "stat", Path: dataDir, Err: err}
+	prefix, err := findTablePrefix(dataDir)
+	if err != nil {
+		return nil, nil, err
 	}
-	f := &tableFile{prefix: fmt.Sprintf("%s%x-%x-", tablePrefix, dir.Dev, dir.Ino)}
+	f := &tableFile{prefix: prefix}
 	r, err := f.create(unix.Open(filepath.Dir(tablePrefix), unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600))
 	if err != nil {
 		r, err = f.create(unix.MemfdCreate("fence-table", unix.MFD_CLOEXEC))
@@ -88,8 +88,8 @@ func openOwnFile(path string) (file *os.File, modified time.Time) {
 }
 
 // publish gives the file its name, unless there is no /dev/shm.
-func (f *tableFile) publish() {
-	path := fmt.Sprintf("%s%x", f.prefix, int64(boottime.Now()))
+func (f *tableFile) publish(host string) {
+	path := f.prefix + formatTableName(host)
 	if unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), unix.AT_FDCWD, path, unix.AT_SYMLINK_FOLLOW) == nil {
 		f.path = path
 	}
@@ -147,11 +147,12 @@ func (g *defaultGuard) readFormerTable(path string) error {
 	return nil
 }
 
-// awaitGuard waits until a fence table's guard has exited, or has had all the time that it may take.
+// awaitGuard waits until a fence table's guard and standbys have finished, or have had all the time that
+// they may take.
 func awaitGuard(file *os.File, former *fencetable.Table) {
 	_, ttl := former.Lease()
 	for began := time.Now(); !former.IsRetired.Load() && time.Since(began) < ttl/2; time.Sleep(5 * time.Millisecond) {
-		if unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+		if !hasStandby(file) && unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
 			return
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const containerAdvice = "start a container with --device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined"
+const containerAdvice = "start a container with --device /dev/fuse --cap-add SYS_ADMIN --cap-add SYS_PTRACE --security-opt apparmor=unconfined"
 
 // CheckPermission returns the error that New would return, if this machine evidently does not let
 // the process mount at the given directory. A nil result does not promise that New will succeed.

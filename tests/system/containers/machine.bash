@@ -12,6 +12,7 @@ enter_machine() {
 		mount -t overlay -o "lowerdir=$package/etc:/etc,upperdir=$1/changes,workdir=$1/scratch" none "$root/etc" &&
 		cp --no-dereference /bin /sbin /lib* "$root" || return 1
 	for name in dev proc sys; do mount --rbind "/$name" "$root/$name" || return 1; done
+	mount -t tmpfs none "$root/dev/shm" || return 1
 
 	cd "$root" && pivot_root . old && cd /checkout && umount --lazy /old || return 1
 	dir=/checkout/build/containers

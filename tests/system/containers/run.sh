@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Part of make test-containers: types "Programs in containers" from the manual into a
 # machine with the package's files, and then reloads, kills and restarts the daemon under real
-# podman containers. It needs root, podman and runc, and installs podman-compose.
+# podman containers. It then follows "The daemon in a container", and crashes and stops that daemon
+# under a holder. It needs root, podman and runc, and installs podman-compose.
 set -u
 cd "$(dirname "$0")/../../.." || exit
 dir=$PWD/build/containers
@@ -20,8 +21,8 @@ if [ "${1:-}" = inside ]; then
 	exit
 fi
 
-# stage_package lays out the files that the package installs. Set LOCKFS_TEST_BINARY to skip the
-# build.
+# stage_package lays out the files that the package installs, and the image. Set LOCKFS_TEST_BINARY to
+# skip the build.
 stage_package() {
 	local package=$work/package
 	mkdir -p "$package"/{usr/bin,usr/lib/systemd/system,etc/lockfs}
@@ -32,6 +33,7 @@ stage_package() {
 	fi
 	sed 's,/usr/local/bin,/usr/bin,' examples/systemd/lockfs.service >"$package/usr/lib/systemd/system/lockfs.service"
 	cp examples/systemd/lockfs.toml "$package/etc/lockfs"
+	go run ./cmd/packaging/image --arch "$(go env GOHOSTARCH)" --name lockfs:test --out "$package$daemon_image" "$package/usr/bin/lockfs"
 }
 
 remove_machine() {

@@ -1,18 +1,20 @@
 # Steps for run.sh. Each step continues from the state that the previous one left.
 containers_page=cmd/manual/containers.md
 image=localhost/job
+daemon_image=/usr/lockfs.image.tar
 nightly=/run/lockfs/locks/nightly
 
 run_steps() {
 	local name
-	for name in image prepare_host reload crash restart boot missing_directory mount_point_volume; do
+	for name in image prepare_host reload crash restart boot missing_directory mount_point_volume \
+		daemon_container container_crash container_stop; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
 
 # block_of_page HEADING LANGUAGE prints the first code block in that language after a heading.
 block_of_page() {
-	sed -n "/^### $1\$/,\$p" $containers_page | sed -n "/^\`\`\`$2\$/,/^\`\`\`\$/{p; /^\`\`\`\$/q}" |
+	sed -n "/^##* $1\$/,\$p" $containers_page | sed -n "/^\`\`\`$2\$/,/^\`\`\`\$/{p; /^\`\`\`\$/q}" |
 		sed "1d; \$d; s,IMAGE,$image," | grep .
 }
 
@@ -159,4 +161,61 @@ test_mount_point_volume() {
 		podman restart --time 0 $container
 		podman exec $container lockfs run -w 60 /locks/nightly true
 	done
+}
+
+# On a cluster's only host, nobody is terminated. So the page's containers join another host, which
+# is the only voter and is mounted at /root/other.
+test_daemon_container() {
+	podman rm --all --force --time 0
+	systemctl stop lockfs
+	setsid --fork lockfs mount --name other --voters 1 --bind 127.0.0.2:7420 --data-dir /root/other-data \
+		--protect-mount-point=false --mkdir /root/other >>"$dir/daemon.log" 2>&1
+	await lockfs ready --data-dir /root/other-data
+
+	eval "$(block_of_page 'The daemon in a container' sh |
+		sed "s,oci-archive:[^ ]*,oci-archive:$daemon_image,; s/--network host/& --env LOCKFS_JOIN=127.0.0.2/")"
+	await podman exec lockfs lockfs ready
+	await fails grep default-fence-gap /locks/.lockfs/status
+
+	podman kill --signal KILL lockfs-standby
+	await grep 'default-fence-gap=.*lockfs standby' /locks/.lockfs/status
+	await podman start lockfs-standby
+	await fails grep default-fence-gap /locks/.lockfs/status
+}
+
+# start_worker starts another user's flock(1) on the machine itself. Its command ignores SIGTERM.
+start_worker() {
+	install -m 666 /dev/null /run/worker
+	install -m 666 /dev/null "/locks/$1"
+	setpriv --reuid 1000 --regid 1000 --clear-groups setsid --fork \
+		flock "/locks/$1" sh -c 'trap "" TERM; echo $$ >/run/worker; exec sleep 1000'
+	await test -s /run/worker
+}
+
+# follows_worker LOCK checks that the worker is dead when the other host gets its lock. A killed
+# process may still be closing its files, but has given up its memory.
+follows_worker() { flock "/root/other/$1" sh -c '! grep -s ^VmSize "/proc/$(cat /run/worker)/status"'; }
+
+test_container_crash() {
+	start_worker crashed
+	podman kill --signal KILL lockfs
+	follows_worker crashed
+	await prints 'terminated a process' podman logs lockfs-standby
+
+	podman wait lockfs
+	umount -l /locks
+	podman start lockfs
+	await podman exec lockfs lockfs ready
+}
+
+# The worker uses up the whole drain period, and both containers must still exit by themselves.
+test_container_stop() {
+	local next
+	start_worker stopped
+	follows_worker stopped &
+	next=$!
+	eval "$(block_of_page 'Stop the containers' sh)"
+	wait $next
+	[ "$(podman inspect --format '{{.State.ExitCode}}' lockfs lockfs-standby | xargs)" = '0 0' ]
+	fails grep ' /locks fuse' /proc/mounts
 }

@@ -32,7 +32,7 @@ refuses() {
 	[[ $output == *"$1"* ]] || fail "with the flags '${*:2}', the error lacks $1: $output"
 }
 
-image=$(sed -n 's/^ *image: //p' lockfs.yaml)
+image=$(awk '$1 == "image:" {print $2; exit}' lockfs.yaml)
 grep -qF -e "--from=$image " app/Dockerfile || fail "../app/Dockerfile does not use $image"
 renders "image: \"$image\""
 renders 'chown 1000:1000 shop' --values my-values.yaml
@@ -43,7 +43,7 @@ renders --squash-root --set squashRoot=true
 renders 'release: prometheus' --set podMonitor.enabled=true,podMonitor.labels.release=prometheus
 renders 'name: lockfs-restore' --set restoring=true,generation=2
 renders 'replicas: 0' --set restoring=true,generation=2
-renders 'enable-ds-eviction":"false","team":"shop"' --set enabled=true,agents.podAnnotations.team=shop
+renders 'enable-ds-eviction":"false","kubectl.kubernetes.io/default-container":"lockfs","team":"shop"' --set enabled=true,agents.podAnnotations.team=shop
 renders '{"team":"shop"}' --set voters.podAnnotations.team=shop
 renders 'kind: ResourceQuota'
 renders 'priorityClassName: "system-node-critical"'
@@ -53,10 +53,12 @@ renders 'kind: ValidatingAdmissionPolicy' --set admissionPolicy=null
 renders 'kind: ValidatingAdmissionPolicy' --kube-version 1.30.1-gke.1
 
 # The README describes these. The annotation has an effect only on the pods, not on the DaemonSet.
-declares agents.yaml '      annotations: {"cluster-autoscaler.kubernetes.io/enable-ds-eviction":"false"}'
+declares agents.yaml '      annotations: {"cluster-autoscaler.kubernetes.io/enable-ds-eviction":"false","kubectl.kubernetes.io/default-container":"lockfs"}'
 declares agents.yaml '      priorityClassName: "system-node-critical"'
 declares agents.yaml '      priorityClassName: "lockfs"' --set agents.priorityClassName=lockfs
 declares agents.yaml '            - --drain=30s' --set agents.priorityClassName=lockfs
+declares agents.yaml '          args: [standby]' --set agents.standbyResources=null --kube-version 1.29.0
+declares agents.yaml '              value: "json"' --set settings.log-format=text,agents.settings.log-format=json
 declares voters.yaml '      priorityClassName: "lockfs"'
 declares priority.yaml 'value: 1000000000' --set agents.priorityClassName=lockfs,voters.priorityClassName=other
 declares priority.yaml 'preemptionPolicy: Never' --set agents.priorityClassName=lockfs,voters.priorityClassName=other

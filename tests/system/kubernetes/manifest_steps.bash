@@ -115,7 +115,7 @@ test_new_secret() {
 
 # test_earlier_version starts over with the earlier version, so that the cluster has a format level
 # that both versions support. It uses certificates, which no other step does. The current version
-# then takes over.
+# then takes over. The earlier version has no standby, so that container keeps its image.
 test_earlier_version() {
 	local version flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
 	in_lockfs delete daemonset/lockfs secret/lockfs
@@ -123,11 +123,11 @@ test_earlier_version() {
 	on sh -ec 'rm -r /var/lib/lockfs; mkdir keys; cd keys; lockfs cert ca; lockfs keygen gossip.key; lockfs cert host node --address "$0"' \
 		"$(on kubectl get node node1 --output jsonpath='{.status.addresses[?(@.type=="InternalIP")].address}')"
 	on kubectl -n lockfs create secret generic lockfs --from-file=keys
-	sed "s|image: .*|image: lockfs:earlier|; s|,127.0.0.1:7422||; s|^\( *- --\)secret-file=.*|$(printf '\\1%s\\n' "${flags[@]/=/=/etc/lockfs/}")|" \
+	sed "0,/image: .*/s||image: lockfs:earlier|; s|,127.0.0.1:7422||; s|^\( *- --\)secret-file=.*|$(printf '\\1%s\\n' "${flags[@]/=/=/etc/lockfs/}")|" \
 		examples/kubernetes/lockfs.yaml | on kubectl apply -f -
 	await in_lockfs exec daemonset/lockfs -- lockfs init
 	await_rollout
-	keeps_lock replaces_daemon in_lockfs set image daemonset/lockfs "lockfs=$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)"
+	keeps_lock replaces_daemon in_lockfs set image daemonset/lockfs "lockfs=$(awk '$1 == "image:" {print $2; exit}' examples/kubernetes/lockfs.yaml)"
 	version=$(on lockfs version | cut -d" " -f2 | grep .)
 	prints "$version" on lockfs status $locks
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	apps "k8s.io/api/apps/v1"
@@ -51,6 +52,7 @@ func TestManifestsAreValid(t *testing.T) {
 			}
 			if set, ok := object.(*apps.DaemonSet); ok {
 				checkUpdates(t, set)
+				checkStandby(t, set)
 			}
 		}
 	}
@@ -84,4 +86,31 @@ func checkUpdates(t *testing.T, set *apps.DaemonSet) {
 			}
 		}
 	}
+}
+
+// checkStandby checks that a DaemonSet has a standby, which can read the daemon's fence table.
+func checkStandby(t *testing.T, set *apps.DaemonSet) {
+	containers := set.Spec.Template.Spec.Containers
+	if len(containers) != 2 || !slices.Equal(containers[1].Args, []string{"standby"}) {
+		t.Fatalf("%s: want the daemon's container, and then the standby's", set.Name)
+	}
+	daemon, standby := containers[0], containers[1]
+	if standby.Image != daemon.Image {
+		t.Errorf("%s: the standby's image is %s, want %s", set.Name, standby.Image, daemon.Image)
+	}
+	for _, path := range []string{"/var/lib/lockfs", "/dev/shm"} {
+		if volume := volumeAt(daemon, path); volume == "" || volume != volumeAt(standby, path) {
+			t.Errorf("%s: the containers do not share a volume at %s", set.Name, path)
+		}
+	}
+}
+
+// volumeAt returns the name of the volume that a container mounts at a path, or "".
+func volumeAt(c core.Container, path string) string {
+	for _, m := range c.VolumeMounts {
+		if m.MountPath == path {
+			return m.Name
+		}
+	}
+	return ""
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # make test-containers: runs the DaemonSet from examples/kubernetes as three nodes on this machine,
 # using podman instead of Kubernetes and the image that make dist builds. A new container then takes
-# over on one node while a lock has a holder and waiters. It needs root, podman and runc, and leaves
-# nothing behind.
+# over on one node while a lock has a holder and waiters, and later crashes under a holder. It needs
+# root, podman and runc, and leaves nothing behind.
 set -eu
 cd "$(dirname "$0")/../../.."
 if [ "${1:-}" != inside ]; then # the namespaces end all mounts, and podman's cleanup processes
@@ -16,7 +16,7 @@ fi
 
 manifest=$PWD/examples/kubernetes/lockfs.yaml
 net=127.$((RANDOM % 200 + 20)).$((RANDOM % 250))
-image=$(sed -n 's/^ *image: //p' "$manifest")
+image=$(awk '$1 == "image:" {print $2; exit}' "$manifest")
 work=$2
 podman=(podman --root "$work/storage" --runroot "$work/runroot" --tmpdir "$work/tmp" --cgroup-manager cgroupfs --events-backend file)
 
@@ -54,20 +54,24 @@ mkdir "$work/keys"
 "$lockfs" keygen "$work/keys/lockfs.secret"
 
 # These nodes share one loopback address, so they cannot all serve the status page on it.
-mapfile -t args < <(sed -n 's/,127.0.0.1:7422//; /^ *args:/,/^ *env:/s/^ *- //p' "$manifest")
+mapfile -t args < <(sed -n 's/,127.0.0.1:7422//; /^ *args:$/,/^ *env:/s/^ *- //p' "$manifest")
 
-# start NODE POD starts the manifest's container the way kubelet would.
+# start NODE POD starts the manifest's containers the way kubelet would, as POD and POD-standby.
 start() {
 	local node=$work/node$1 ip=$net.$1
-	mkdir -p "$node/data" "$node/run"
+	mkdir -p "$node"/{data,run,shm}
 	if ! mountpoint -q "$node/run"; then
 		mount --bind "$node/run" "$node/run"
 		mount --make-shared "$node/run"
+		mount -t tmpfs none "$node/shm"
 	fi
-	"${podman[@]}" run --detach --name "$2" --runtime runc --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --network host --pid host --privileged \
+	local common=(--detach --runtime runc --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --network host --pid host --privileged
+		--volume "$node/data:/var/lib/lockfs" --volume "$node/shm:/dev/shm")
+	"${podman[@]}" run "${common[@]}" --name "$2" \
 		--add-host "lockfs.lockfs.svc:$net.1" --env HOST_IP="$ip" --env LOCKFS_NAME="node$1" --env LOCKFS_INSTANCE="$2" \
-		--volume "$node/data:/var/lib/lockfs" --volume "$node/run:/run/lockfs:rshared" --volume "$work/keys:/etc/lockfs:ro" \
+		--volume "$node/run:/run/lockfs:rshared" --volume "$work/keys:/etc/lockfs:ro" \
 		"$image" "${args[@]//\$(HOST_IP)/$ip}" >/dev/null
+	"${podman[@]}" run "${common[@]}" --name "$2-standby" "$image" standby >/dev/null
 }
 ready() { "${podman[@]}" exec "$1" lockfs ready; }
 
@@ -95,9 +99,10 @@ until_ok 10 idle
 waiters 3 || fail "a request is lost: $("$lockfs" ls "$locks")"
 "$lockfs" token 9 >/dev/null
 
-step the container before ends at SIGTERM
-"${podman[@]}" stop --time 20 pod1 >/dev/null
-[ "$("${podman[@]}" inspect --format '{{.State.ExitCode}}' pod1)" = 0 ] || fail "it ends with another code than 0"
+step the containers before end at SIGTERM
+"${podman[@]}" stop --time 60 pod1 pod1-standby >/dev/null
+codes=$("${podman[@]}" inspect --format '{{.State.ExitCode}}' pod1 pod1-standby | xargs)
+[ "$codes" = "0 0" ] || fail "their exit codes are $codes"
 "$lockfs" token 9 >/dev/null
 
 step the lock is released, and all that waited get it
@@ -106,9 +111,15 @@ wait
 [ "$(cat "$work/outside") $(cat "$work/node2/seen")" = "kept kept" ] || fail "outside: $(cat "$work/outside" "$work/node2/seen")"
 [ "$("${podman[@]}" wait job)" = 0 ] || fail "the other container did not get the lock"
 
-step a killed container leaves a dead mount, which the next one replaces
+step the standby of a killed container terminates a holder before node 2 gets its lock
+flock "$locks/job" sh -c 'trap "" TERM; echo $$ >"$0"; exec sleep 1000' "$work/worker" &
+disown
+until_ok 30 test -s "$work/worker"
 "${podman[@]}" kill --signal KILL next >/dev/null
 "${podman[@]}" wait next >/dev/null
+flock "$work/node2/run/locks/job" sh -c '! grep -s ^VmSize "$0"' "/proc/$(<"$work/worker")/status" || fail "both holders are running"
+
+step the killed container has left a dead mount, which the next one replaces
 start 1 last
 until_ok 60 ready last
 [ "$(cat "$locks/held")" = kept ] || fail "the value is lost"

@@ -105,7 +105,7 @@ check_contents() {
 	[ "$(dpkg-deb --field "${package[0]}" Maintainer)" = "$DEBFULLNAME <$DEBEMAIL>" ] || return 1
 	# The page on containers must name the image file, and the Kubernetes manifest the image.
 	grep -F "oci-archive:$(basename "${image[0]/$arch/amd64}")" "$containers_page" || return 1
-	tar --to-stdout -xf "${image[0]}" index.json | grep -F "\"$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)\""
+	tar --to-stdout -xf "${image[0]}" index.json | grep -F "\"$(awk '$1 == "image:" {print $2; exit}' examples/kubernetes/lockfs.yaml)\""
 }
 
 # check_programs inspects the binary in each architecture's archive, and runs the one for this

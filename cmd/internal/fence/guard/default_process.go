@@ -67,6 +67,7 @@ func runDefault() error {
 		spared: []uint32{uint32(daemon.Pid), uint32(os.Getpid())}, active: map[*fencetable.Record[fencetable.Grant]]bool{},
 		lookAgain: make(chan struct{}, 1),
 	}
+	g.hasDaemonExited = isHungUp(4) // as under a standby
 	if err := errors.Join(lockMemory(), raisePriority()); err != nil {
 		g.log.Debug("the guard of the default fence may be late on a busy machine", "why", err)
 	}
@@ -78,4 +79,10 @@ func runDefault() error {
 	g.disk.finish()
 	stderr.Flush(finishTimeout)
 	return nil
+}
+
+// isHungUp reports whether the other end of a socket is closed.
+func isHungUp(socket int) bool {
+	n, _, err := unix.Recvfrom(socket, make([]byte, 1), unix.MSG_PEEK|unix.MSG_DONTWAIT)
+	return n == 0 && err == nil
 }

@@ -15,6 +15,7 @@
 // Where to find what:
 //
 //   - the default fence: default_guard.go, sweep.go
+//   - how a standby runs it: standby_process.go
 //   - the messages: protocol.go; how a daemon reaches the guard: connect.go
 //   - the process and its connections: process.go, requests.go
 //   - the holders and their deadlines: guard.go; killing them: termination.go, kill_attempt.go
