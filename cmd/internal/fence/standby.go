@@ -141,13 +141,35 @@ func (s *standby) cover(path string, name tableName) error {
 	}
 	s.log.Info("covering a daemon", "host", name.host, "fence-table", path)
 
-	isAbandoned, err := s.awaitAbandoned(file)
-	if !isAbandoned {
-		return err // the file stays open, because flock(2) may still be waiting
+	abandoned := make(chan struct{})
+	var lockErr error
+	go func() {
+		defer close(abandoned)
+		lockErr = lockTable(file)
+	}()
+	if s.awaitRelief(file, abandoned) {
+		// Nothing interrupts flock(2). If it succeeds, the other standby needs the lock.
+		go func() {
+			<-abandoned
+			file.Close()
+		}()
+		return nil
 	}
+
 	defer file.Close()
-	s.runGuard(file, name.host)
-	return nil
+	if lockErr == nil {
+		s.runGuard(file, name.host)
+	}
+	return lockErr
+}
+
+// lockTable waits for the flock(2) of a fence table.
+func lockTable(file *os.File) error {
+	var err error = unix.EINTR
+	for err == unix.EINTR {
+		err = unix.Flock(int(file.Fd()), unix.LOCK_EX)
+	}
+	return os.NewSyscallError("flock", err)
 }
 
 // checkTable returns an error if a guard in this process's place would misread a fence table. Such a
@@ -168,36 +190,26 @@ func checkTable(file *os.File, name tableName) error {
 // no event for a new lock.
 const reliefCheckInterval = 100 * time.Millisecond
 
-// awaitAbandoned returns true once it has the flock(2) of a fence table.
+// awaitRelief returns true once this standby is stopping and another one stays with a fence table. It
+// returns false if the table is abandoned first.
 //
 // A standby gives up stayingByte before it looks for another's lock. So if all standbys are told to
 // stop together, as when a machine shuts down, the last one stays.
-func (s *standby) awaitAbandoned(file *os.File) (bool, error) {
-	locked := make(chan error, 1)
-	go func() {
-		var err error = unix.EINTR
-		for err == unix.EINTR {
-			err = unix.Flock(int(file.Fd()), unix.LOCK_EX)
-		}
-		locked <- os.NewSyscallError("flock", err)
-	}()
-
+func (s *standby) awaitRelief(file *os.File, abandoned <-chan struct{}) bool {
 	select {
-	case err := <-locked:
-		return err == nil, err
+	case <-abandoned:
+		return false
 	case <-s.stopping:
 	}
-	if err := setByteLock(file, stayingByte, unix.F_UNLCK); err != nil {
-		return false, err
-	}
+	_ = setByteLock(file, stayingByte, unix.F_UNLCK) // it fails only for invalid arguments
 	for !isByteLocked(file, stayingByte) {
 		select {
-		case err := <-locked:
-			return err == nil, err
+		case <-abandoned:
+			return false
 		case <-time.After(reliefCheckInterval):
 		}
 	}
-	return false, nil
+	return true
 }
 
 // runGuard runs a guard on an abandoned fence table, and replaces it until one has finished.
