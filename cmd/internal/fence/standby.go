@@ -131,11 +131,8 @@ func (s *standby) cover(path string, name tableName) error {
 		}
 		return errors.New("it belongs to another user; run the standby as the daemon's user")
 	}
-	if err := checkTable(file, name); err != nil {
-		file.Close()
-		return err
-	}
-	if err := errors.Join(setByteLock(file, coveredByte, unix.F_RDLCK), setByteLock(file, stayingByte, unix.F_RDLCK)); err != nil {
+	table, err := claimTable(file, name)
+	if err != nil {
 		file.Close()
 		return err
 	}
@@ -145,7 +142,8 @@ func (s *standby) cover(path string, name tableName) error {
 	var lockErr error
 	go func() {
 		defer close(abandoned)
-		lockErr = lockTable(file)
+		defer table.Unmap()
+		lockErr = s.awaitAbandoned(file, table, name.pid)
 	}()
 	if s.awaitRelief(file, abandoned) {
 		// Nothing interrupts flock(2). If it succeeds, the other standby needs the lock.
@@ -163,27 +161,56 @@ func (s *standby) cover(path string, name tableName) error {
 	return lockErr
 }
 
-// lockTable waits for the flock(2) of a fence table.
-func lockTable(file *os.File) error {
-	var err error = unix.EINTR
-	for err == unix.EINTR {
-		err = unix.Flock(int(file.Fd()), unix.LOCK_EX)
+// claimTable maps a fence table, and locks its two bytes. It fails if a guard in this process's place
+// would misread the table. Such a guard would find no holders, and record that none is left.
+func claimTable(file *os.File, name tableName) (*fencetable.Table, error) {
+	if name.pidNamespace != ownPIDNamespace() {
+		return nil, errors.New("its daemon is in another PID namespace, or is too old; start both containers with --pid host")
 	}
-	return os.NewSyscallError("flock", err)
-}
-
-// checkTable returns an error if a guard in this process's place would misread a fence table. Such a
-// guard would find no holders, and record that none is left.
-func checkTable(file *os.File, name tableName) error {
 	table, err := fencetable.Open(file)
 	if err != nil {
-		return fmt.Errorf("%w; run the same version of lockfs in both containers", err)
+		return nil, fmt.Errorf("%w; run the same version of lockfs in both containers", err)
 	}
-	table.Unmap()
-	if name.pidNamespace != ownPIDNamespace() {
-		return errors.New("its daemon is in another PID namespace, or is too old; start both containers with --pid host")
+	if err := errors.Join(setByteLock(file, coveredByte, unix.F_RDLCK), setByteLock(file, stayingByte, unix.F_RDLCK)); err != nil {
+		table.Unmap()
+		return nil, err
 	}
-	return nil
+	return table, nil
+}
+
+// deathCheckInterval is how often a standby looks whether a daemon has been killed and cannot exit. The
+// kernel reports only the end of its last thread.
+const deathCheckInterval = 200 * time.Millisecond
+
+// awaitAbandoned waits for the flock(2) of a fence table, and helps its daemon to die.
+func (s *standby) awaitAbandoned(file *os.File, table *fencetable.Table, daemon int) error {
+	locked := make(chan error, 1)
+	go func() {
+		var err error = unix.EINTR
+		for err == unix.EINTR {
+			err = unix.Flock(int(file.Fd()), unix.LOCK_EX)
+		}
+		locked <- os.NewSyscallError("flock", err)
+	}()
+
+	for {
+		select {
+		case err := <-locked:
+			s.abortMounts(table, daemon)
+			return err
+		case <-time.After(deathCheckInterval):
+			s.abortMounts(table, daemon)
+		}
+	}
+}
+
+func (s *standby) abortMounts(table *fencetable.Table, daemon int) {
+	if table.IsRetired.Load() { // another daemon serves them
+		return
+	}
+	if count := abortMountsIfDying(daemon); count > 0 {
+		s.log.Warn("aborted the mounts of a daemon that has been killed", "pid", daemon, "mounts", count)
+	}
 }
 
 // reliefCheckInterval is how often a standby that is stopping looks for another one. The kernel has

@@ -3,6 +3,7 @@ package fence
 import (
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -22,21 +23,25 @@ func findTablePrefix(dataDir string) (string, error) {
 }
 
 // A tableName is what the rest of a fence table's path tells a standby about the daemon. It has the
-// form TIME-NAMESPACE-HOST, where the time only makes it unique.
+// form TIME-NAMESPACE-PID-HOST, where the time only makes it unique.
 type tableName struct {
 	pidNamespace string // in which the table's process IDs are valid
+	pid          int    // the daemon's
 	host         string // for the history
 }
 
 func formatTableName(host string) string {
-	return fmt.Sprintf("%x-%s-%s", int64(boottime.Now()), ownPIDNamespace(), host)
+	return fmt.Sprintf("%x-%s-%d-%s", int64(boottime.Now()), ownPIDNamespace(), os.Getpid(), host)
 }
 
 // parseTableName returns the zero value for a table of version 0.13, whose name is only the time.
 func parseTableName(text string) tableName {
-	_, rest, _ := strings.Cut(text, "-")
-	pidNamespace, host, _ := strings.Cut(rest, "-")
-	return tableName{pidNamespace: pidNamespace, host: host}
+	parts := strings.SplitN(text, "-", 4)
+	if len(parts) < 4 {
+		return tableName{}
+	}
+	pid, _ := strconv.Atoi(parts[2]) // no process has the ID 0
+	return tableName{pidNamespace: parts[1], pid: pid, host: parts[3]}
 }
 
 // ownPIDNamespace returns the number of this process's PID namespace.

@@ -20,7 +20,8 @@ import (
 //
 // This is enough if the mount's clients are killed too, as in a container. A surviving client could
 // take the directory lock first and block again, so that case also needs the aborter in package
-// fusemount.
+// fusemount. If that is killed too, a standby aborts the connection through the thread's copy of the
+// abort file.
 type directoryNotifier struct {
 	mu     sync.Mutex
 	thread *thread.Thread // nil once closed
@@ -31,7 +32,7 @@ type directoryNotifier struct {
 // existing connection.
 const ioctlClone = 0x8004e500
 
-func newDirectoryNotifier(device int) (*directoryNotifier, error) {
+func newDirectoryNotifier(device int, abortDescriptors []int) (*directoryNotifier, error) {
 	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("/dev/fuse: %w", err)
@@ -41,7 +42,7 @@ func newDirectoryNotifier(device int) (*directoryNotifier, error) {
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), ioctlClone, uintptr(unsafe.Pointer(&original))); errno != 0 {
 		return nil, fmt.Errorf("clone the FUSE device: %w", errno)
 	}
-	t, err := thread.New(fd)
+	t, err := thread.New(append(abortDescriptors, fd)...)
 	if err != nil {
 		return nil, err
 	}

@@ -103,7 +103,7 @@ func (l *Loop) startNotifications() {
 
 func (l *Loop) openDirectoryNotifier() {
 	var err error
-	l.directories, err = newDirectoryNotifier(l.device.fd)
+	l.directories, err = newDirectoryNotifier(l.device.fd, l.mount.AbortDescriptors())
 	if err != nil {
 		l.logger.Warn("cannot open a second FUSE device; if the daemon is killed, its clients may hang until the mount is aborted", "err", err)
 	}

@@ -53,6 +53,15 @@ func (m *Mount) Abort() error {
 	return nil
 }
 
+// AbortDescriptors returns the descriptor of the connection's abort file, or none if this process may
+// not abort. It is valid until StopAborter.
+func (m *Mount) AbortDescriptors() []int {
+	if m.abortSwitch == nil {
+		return nil
+	}
+	return []int{int(m.abortSwitch.Fd())}
+}
+
 // forcedUnmountTime is how long the daemon waits for a mount to disappear after its connection has
 // ended. The wait is needed because umount -f first aborts the connection and then removes the
 // mount. If the mount is still there afterwards, it counts as aborted rather than unmounted.

@@ -119,6 +119,35 @@ func TestStandbyOfTheOnlyHostLeavesAHolderToTheNextDaemon(t *testing.T) {
 	mustFollowTheWorker(t, d, d)
 }
 
+// changeNames creates, renames and removes files in a directory until a call fails.
+const changeNames = `import itertools, os, sys
+for n in itertools.count():
+    path = f"{sys.argv[1]}/{os.getpid()}.{n}"
+    os.mknod(path); os.rename(path, path + ".moved"); os.unlink(path + ".moved")
+    if n == 10: print("busy", flush=True)`
+
+// While clients change one directory through two mounts, the daemon is usually waiting for that
+// directory's lock in the kernel. If it is killed then, it cannot exit until somebody aborts the mount.
+func TestStandbyAbortsTheMountsOfADaemonThatCannotDie(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "python3")
+	d, sh := startHost(t, withArgs())
+	sh.MustRun(standbyFunctions)
+	sh.MustRun(`standby only`)
+	for round := range 4 {
+		if round > 0 {
+			d.Start()
+		}
+		sh.MustRun(`dir=d$(fact pid); mkdir $M/$dir; all="$(children) $(fact pid)"; clients=; : >$T/clients.log`)
+		sh.MustRun(`for mount in $M $P $M $P $M $P $M $P; do python3 -SIc '` + changeNames + `' $mount/$dir &>>$T/clients.log & clients+=" $!"; done`)
+		sh.WaitUntil(`[ $(grep -c busy $T/clients.log) = 8 ]`)
+		sh.MustRun(`kill -KILL $all`)
+		d.Kill()
+		sh.MustRun(`wait $clients || true`)
+	}
+	sh.MustRun(`kill $standby; wait $standby`)
+}
+
 // A standby that cannot find the holders must not tell the next daemon that there are none.
 func TestBlindStandbyLeavesTheFenceTableAlone(t *testing.T) {
 	t.Parallel()
