@@ -58,5 +58,5 @@
 //	take_over.go             the new daemon's side
 //	take_over_if_running.go  reloading from one container to the next
 //	idle_process.go          the old container's process, after it has handed over
-//	standbys.go              handing the mounts back to such a process
+//	idle_daemons.go          handing the mounts back to such a process
 package daemon

@@ -74,7 +74,7 @@ func WaitIdle() error {
 
 	called := make(chan struct{})
 	go func() {
-		for !run.standBy() {
+		for !run.offer() {
 			time.Sleep(retryInterval) // the daemon is still starting
 		}
 		close(called)
@@ -88,15 +88,15 @@ func WaitIdle() error {
 	}
 }
 
-// standBy offers this process, a former daemon, as a replacement for the running daemon. It blocks
+// offer offers this process, a former daemon, as a replacement for the running daemon. It blocks
 // until the running daemon accepts the offer or disconnects, and reports whether the offer was
 // accepted.
-func (r idleDaemon) standBy() bool {
+func (r idleDaemon) offer() bool {
 	c, err := socket.Dial(r.DataDir)
 	if err != nil {
 		return false
 	}
 	defer c.Close()
-	var call standbyCall
-	return c.Send(request{Standby: &standbyRequest{Instance: r.Instance}}) == nil && c.Receive(&call) == nil && call.TakeOver
+	var call handBackCall
+	return c.Send(request{Standby: &offerRequest{Instance: r.Instance}}) == nil && c.Receive(&call) == nil && call.TakeOver
 }

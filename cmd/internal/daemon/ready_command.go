@@ -40,7 +40,7 @@ func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	case r.Instance == "" || r.Instance == d.o.Instance:
 	case !d.handoverSource.IsPreviousInstance(r.Instance):
 		return readyResponse{Reason: fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
-	case d.standbys.find(r.Instance) == nil:
+	case d.idleDaemons.find(r.Instance) == nil:
 		return readyResponse{Reason: fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}
 	}
 	return readyResponse{Warning: d.Warning()}

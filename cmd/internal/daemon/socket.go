@@ -16,7 +16,7 @@ type request struct {
 	Ready    *readyRequest
 	Snapshot *snapshotRequest
 	Status   *statusRequest
-	Standby  *standbyRequest
+	Standby  *offerRequest // earlier versions send this name
 
 	Maintenance *maintenanceRequest
 	Membership  *membershipRequest
@@ -62,7 +62,7 @@ func (d *daemon) handleSocket(c *socket.Conn) {
 	case r.Reload != nil:
 		d.reload(c)
 	case r.Ready != nil:
-		_ = c.SetDeadline(time.Now().Add(standbyDelay + requestTimeout))
+		_ = c.SetDeadline(time.Now().Add(offerDelay + requestTimeout))
 		_ = c.Send(d.handleReady(r.Ready)) // the client may have exited
 	case r.Snapshot != nil:
 		d.sendSnapshot(c)
@@ -76,7 +76,7 @@ func (d *daemon) handleSocket(c *socket.Conn) {
 		d.noteMaintenance(r.Maintenance)
 		_ = c.Send(r.Maintenance)
 	case r.Standby != nil:
-		d.standbys.serve(c, r.Standby)
+		d.idleDaemons.serve(c, r.Standby)
 	}
 }
 

@@ -282,7 +282,7 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 	d.host.StartProposing()
 
 	if d.o.TakeOver == settings.TakeOverIfRunning {
-		d.standbys.expect()
+		d.idleDaemons.expect()
 	}
 	if err := d.listenHTTP(); err != nil {
 		d.reloadWarnings = append(d.reloadWarnings, err.Error()+", and reload again")

@@ -18,7 +18,7 @@ import (
 //
 // The service manager would restart a container that exits by itself, so the first one stays until
 // it is told to stop (idle_process.go). If the next one is told to stop instead, as when an update
-// is rolled back, it hands the mounts back to the first (standbys.go). Either container can
+// is rolled back, it hands the mounts back to the first (idle_daemons.go). Either container can
 // therefore be stopped safely.
 
 // retryInterval is the delay between attempts while another daemon is starting or shutting down.
