@@ -1,4 +1,5 @@
 # Steps for run.sh. Each step continues from the state that the previous one left.
+# shellcheck disable=SC2154 # run.sh sets dir
 containers_page=cmd/manual/containers.md
 image=localhost/job
 daemon_image=/usr/lockfs.image.tar
