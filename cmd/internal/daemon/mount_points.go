@@ -63,10 +63,7 @@ func protectEach(o *settings.Options, log *slog.Logger, protect func(path string
 	}
 	for _, m := range o.Mounts {
 		p, err := protect(m.Dir)
-		if len(p.MovedFiles) > 0 {
-			log.Warn("moved local files aside; any locks that programs took on them while no daemon was running did not exclude other hosts",
-				"mount", m.Dir, "files", strings.Join(p.MovedFiles[:min(len(p.MovedFiles), maxLoggedFiles)], " "), "to", p.MovedTo)
-		}
+		logMovedFiles(log, m.Dir, p)
 
 		_, hasData := errors.AsType[*mountpoint.ContentsError](err)
 		switch {
@@ -82,6 +79,28 @@ func protectEach(o *settings.Options, log *slog.Logger, protect func(path string
 		}
 	}
 	return warnings
+}
+
+// makeWritable lifts the protection of a mount point for as long as fusermount3 needs that.
+func (d *daemon) makeWritable(dir string) (restore func()) {
+	protectAgain := mountpoint.Unprotect(dir)
+	if protectAgain == nil {
+		return func() {}
+	}
+	return func() {
+		p, err := protectAgain()
+		logMovedFiles(d.log, dir, p)
+		if err != nil {
+			d.log.Warn("while no daemon is running, programs can lock local files in the mount point", "mount", dir, "err", err)
+		}
+	}
+}
+
+func logMovedFiles(log *slog.Logger, dir string, p mountpoint.Protection) {
+	if len(p.MovedFiles) > 0 {
+		log.Warn("moved local files aside; any locks that programs took on them while no daemon was running did not exclude other hosts",
+			"mount", dir, "files", strings.Join(p.MovedFiles[:min(len(p.MovedFiles), maxLoggedFiles)], " "), "to", p.MovedTo)
+	}
 }
 
 // maxLoggedFiles is how many of a mount point's local files a warning names.

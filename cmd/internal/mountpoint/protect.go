@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+
+	"golang.org/x/sys/unix"
 )
 
 // Protection describes a protected mount point.
@@ -87,6 +89,30 @@ func protect(path string, onPlaceholder func(path string)) (Protection, error) {
 	}
 	onPlaceholder(path)
 	return p, nil
+}
+
+// Unprotect lets the owner write to a mount point that Protect has protected without root. The
+// returned function protects that directory again, even if a mount covers it by then, and moves aside
+// what programs have created in the meantime. It is nil if nothing has changed.
+func Unprotect(path string) (protectAgain func() (Protection, error)) {
+	if os.Geteuid() == 0 || unix.Access(path, unix.W_OK) == nil {
+		return nil
+	}
+	dir, err := openBare(path)
+	if err != nil {
+		return nil
+	}
+	if dir.setSealed(false) != nil {
+		dir.close()
+		return nil
+	}
+
+	return func() (Protection, error) {
+		defer dir.close()
+		var p Protection
+		err := dir.seal(nil, &p)
+		return p, err
+	}
 }
 
 // maxRounds limits how often seal starts over because a program has created another file.

@@ -20,8 +20,10 @@ func (m *Mount) mountByHelper() error {
 	if err != nil {
 		return fmt.Errorf("mount %s: %w", m.point, err)
 	}
-	restoreMode := makeWritable(m.point)
-	defer restoreMode()
+	if m.options.MakeWritable != nil {
+		restore := m.options.MakeWritable(m.point)
+		defer restore()
+	}
 
 	allow := m.options.AllowOther && (os.Geteuid() == 0 || permitsAllowOther("/etc/fuse.conf"))
 	fd, err := runHelper(helper, m.point, m.helperOptions(allow))
@@ -36,25 +38,6 @@ func (m *Mount) mountByHelper() error {
 	m.helper = helper
 	m.allowOther = allow
 	return nil
-}
-
-// makeWritable lets the owner write to a mount point, as fusermount3 demands. The daemon has taken
-// that permission away, so that nobody locks a local file. The returned function restores the mode
-// of that directory, even if a mount covers it by then.
-func makeWritable(path string) (restore func()) {
-	var st unix.Stat_t
-	dir, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return func() {} // fusermount3 reports why it cannot use the directory
-	}
-	if unix.Fstat(dir, &st) != nil || st.Mode&unix.S_IWUSR != 0 || unix.Fchmod(dir, st.Mode|unix.S_IWUSR) != nil {
-		_ = unix.Close(dir)
-		return func() {}
-	}
-	return func() {
-		_ = unix.Fchmod(dir, st.Mode) // the daemon tries again when it stops
-		_ = unix.Close(dir)
-	}
 }
 
 // helperOptions returns the argument of fusermount3's -o. It escapes commas and backslashes in the

@@ -29,6 +29,10 @@ type Options struct {
 	// The default is 128 KiB.
 	MaxWrite int
 	Logger   *slog.Logger // nil: slog.Default()
+
+	// MakeWritable, if not nil, is called just before fusermount3 runs, which demands that the user
+	// may write to the mount point. The function that it returns is called just afterward.
+	MakeWritable func(mountPoint string) (restore func())
 }
 
 func (o Options) withDefaults() (Options, error) {

@@ -17,7 +17,7 @@ func TestDaemonWithoutRootLeavesNoLockableMountPoint(t *testing.T) {
 	fixture.NeedPrograms(t, "fusermount3")
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
 	script := functions + `
-		start() { $BIN mount --data-dir $T/data --bind 127.0.0.1:0 $M & daemon=$!; await flock $M/job test -e $M/.lockfs; }
+		start() { $BIN mount --data-dir $T/data --bind 127.0.0.1:0 $M & daemon=$!; await test -e $M/.lockfs; flock $M/job true; }
 		flock $M/job true # the mistake
 		start; kill $daemon; wait $daemon
 		` + cannotLockLocally + `
@@ -29,11 +29,16 @@ func TestDaemonWithoutRootLeavesNoLockableMountPoint(t *testing.T) {
 		echo precious >$M/data; start; kill $daemon; wait $daemon; grep precious $M/data; touch $M/new`
 	fixture.Must(t, os.WriteFile(d.Dir+"/script", []byte(script), 0o644))
 
-	// Only this mount namespace gets a /dev/fuse with its usual mode.
+	// A program can create a file while the directory is writable for fusermount3.
+	wrapper := "#!/bin/sh\n[ $1 != -o ] || /usr/bin/flock " + d.LockMount + "/job /bin/true\nexec " + d.Dir + `/dev/fusermount3 "$@"`
+	fixture.Must(t, os.WriteFile(d.Dir+"/wrapper", []byte(wrapper), 0o755))
+
+	// Only this mount namespace gets that wrapper, and a /dev/fuse with its usual mode.
 	out := d.Shell(t).MustRun(`chown 65534 $T $M; mkdir $T/dev; unshare --mount sh -ec '
 		mount -t tmpfs tmpfs $T/dev; mknod -m 666 $T/dev/fuse c 10 229; mount --bind $T/dev/fuse /dev/fuse
+		helper=$(command -v fusermount3); cp -p $helper $T/dev; mount --bind $T/wrapper $helper
 		exec setpriv --reuid=65534 --regid=65534 --clear-groups bash -e $T/script'`)
-	mustContain(t, out, "chmod u+w "+d.LockMount, "programs can lock local files in "+d.LockMount)
+	mustContain(t, out, "chmod u+w "+d.LockMount, "moved local files aside", "programs can lock local files in "+d.LockMount)
 }
 
 // A container's entry point waits for its daemon with mountpoint(1). A container lacks
