@@ -168,7 +168,7 @@ stage() {
 	printf '\n%s\n' 'For the other software in the lockfs binary, see third-party-licenses.txt in this directory.' |
 		cat LICENSE - >"$usr/share/doc/lockfs/copyright"
 
-	install -m 644 examples/systemd/lockfs.toml cmd/packaging/{nfpm.yaml,lintian-overrides} "$2"
+	install -m 644 examples/systemd/lockfs.toml cmd/packaging/{nfpm.yaml,lintian-overrides,needrestart.conf} "$2"
 	changelog lockfs "$2"
 	cp -r cmd/packaging/scripts "$2"
 }

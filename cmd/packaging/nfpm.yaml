@@ -26,6 +26,7 @@ contents:
   - {src: lintian-overrides, dst: /usr/share/lintian/overrides/lockfs, packager: deb}
   - {type: dir, dst: /etc/lockfs}
   - {type: config|noreplace, src: lockfs.toml, dst: /etc/lockfs/lockfs.toml, file_info: {mode: 0644}}
+  - {type: config|noreplace, src: needrestart.conf, dst: /etc/needrestart/conf.d/lockfs.conf, file_info: {mode: 0644}}
   - {type: symlink, src: ../site-functions/_lockfs, dst: /usr/share/zsh/vendor-completions/_lockfs, packager: deb}
 scripts:
   postinstall: scripts/after-install.sh

@@ -101,7 +101,7 @@ check_contents() {
 	! grep -vE '^(drwxr-xr-x|-rw-r--r--|-rwxr-xr-x|l) root/root ' <<<"$list" || return 1
 	grep -q ' \./usr/share/man/man1/lockfs-run\.1\.gz$' <<<"$list" || return 1
 	grep -q ' \./usr/share/doc/lockfs/examples/scripts/cron-once\.sh$' <<<"$list" || return 1
-	[ "$(dpkg-deb --info "${package[0]}" conffiles)" = /etc/lockfs/lockfs.toml ] || return 1
+	[ "$(dpkg-deb --info "${package[0]}" conffiles | sort | xargs)" = "/etc/lockfs/lockfs.toml /etc/needrestart/conf.d/lockfs.conf" ] || return 1
 	[ "$(dpkg-deb --field "${package[0]}" Maintainer)" = "$DEBFULLNAME <$DEBEMAIL>" ] || return 1
 	# The page on containers must name the image file, and the Kubernetes manifest the image.
 	grep -F "oci-archive:$(basename "${image[0]/$arch/amd64}")" "$containers_page" || return 1
