@@ -1,6 +1,7 @@
 package run
 
 import (
+	"errors"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -144,6 +145,9 @@ func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 	}
 	if err == nil && o.releasesOnSuccess {
 		return releaseAdoptedLock(h, argv[0])
+	}
+	if !errors.Is(err, supervise.ErrLost) {
+		o.reportHeirs(h, argv[0])
 	}
 	return err
 }

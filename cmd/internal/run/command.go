@@ -111,7 +111,7 @@ func newCommand() (*cobra.Command, *options) {
 	f.BoolVar(&o.terminatesChildren, "end-children", false, "when CMD exits, terminate its descendants before releasing the lock")
 	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request is waiting for this lock")
 	f.BoolVar(&o.verbose, "verbose", false, "print how long it took to get the lock, and which program is executed")
-	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")
+	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting, or who keeps the lock afterward")
 
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(Modes, cobra.ShellCompDirectiveNoFileComp))
 	periods := []string{"1m", "5m", "15m", "30m", "1h", "6h", "12h", "1d", "1w", "month"}

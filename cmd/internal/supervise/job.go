@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/boottime"
@@ -47,6 +48,7 @@ type Job struct {
 	// LeavesHeirs is set by Run if the command has exited but left behind descendants that may have
 	// inherited the lock's descriptor.
 	LeavesHeirs bool
+	tree        *kill.Tree // the command's descendants; set by Run
 
 	lease       lease.Reading // the last reading before the command started
 	sharesGroup bool          // the command stays in the caller's process group

@@ -83,6 +83,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 
 	isStarted, err = s.supervise()
 	s.listener.stop()
+	job.tree = s.tree
 	job.LeavesHeirs = !job.ClosesFD && hasChildren() && s.tree.Survivors() != nil
 	if job.Reclaimer != nil {
 		s.prepareRelease()
