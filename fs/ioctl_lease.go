@@ -25,7 +25,7 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	l.Left = host.LeaseLeft()
 	l.Session = host.Session()
 	l.SessionTTL = host.SessionTTL()
-	l.Draining = l.AsksDrain && host.IsDraining()
+	l.Draining = l.AsksDrain && host.RefusesNewcomers()
 	l.State = ioc.Unlocked
 	if h.lock.Mode() != queue.None {
 		l.State = ioc.Held

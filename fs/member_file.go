@@ -297,7 +297,7 @@ func (m *memberFile) expire(deadline time.Duration) {
 // Release removes the member, unless it is the daemon that stops. The member is then away.
 func (m *memberFile) Release() {
 	m.setDeadline(0)
-	if isUnmounted := m.fs.ctx.Err() != nil; !isUnmounted || !m.fs.host.IsDraining() {
+	if isUnmounted := m.fs.ctx.Err() != nil; !isUnmounted || !m.fs.host.IsShuttingDown() {
 		m.leaveLater()
 	}
 }

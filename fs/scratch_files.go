@@ -71,6 +71,13 @@ func (s *scratchFiles) takeCreation(ino uint64, thread uint32) bool {
 	return true
 }
 
+// hasCreation is like takeCreation, but forgets nothing.
+func (s *scratchFiles) hasCreation(ino uint64, thread uint32) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return *s.creationOf(ino) == exclusiveCreation{ino: ino, thread: thread}
+}
+
 // isOfCreator reports whether l is the lock of the open that has created a scratch file, or is doing so.
 func (s *scratchFiles) isOfCreator(ino uint64, l *lockd.Lock) bool {
 	s.mu.Lock()

@@ -173,6 +173,7 @@ func (h *Host) Export() Handover {
 	h.threads.exportTo(&x)
 	h.deadlocks.exportTo(&x)
 	h.holderQueries.exportTo(&x)
+	h.drain.exportTo(&x)
 
 	for t := range h.table.AllLocks() {
 		switch l := t.User.(*Lock); {

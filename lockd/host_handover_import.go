@@ -69,6 +69,7 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	h.holderQueries.importFrom(&x)
 	h.members.Import(x.Members)
 	h.ranges.importFrom(&x)
+	h.drain.importFrom(&x)
 	h.holders.ImportRanges(x.FencedRanges)
 	h.holders.ImportTable(x.Roster)
 	h.lastOrder = x.LastOrder
@@ -111,6 +112,7 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.entry.OutlivesName = l.OutlivesName
 	l.tgid = x.Process
 	l.entry.Task = x.Task
+	l.entry.IsOutput = x.IsOutput
 	if x.ValueKind != OrdinaryValue {
 		l.setValueKind(x.ValueKind)
 		l.rare.hasTermValue = x.HasTermValue
@@ -151,7 +153,7 @@ func (h *Host) FinishImport() {
 	slices.SortStableFunc(list, func(a, b asyncImport) int { return cmp.Compare(a.request.Since, b.request.Since) })
 	for _, x := range list {
 		l, a := x.lock, x.request
-		w := &waiter{mode: a.Mode, ttl: a.TTL, accepted: true, isConversion: l.entry.IsHeld()}
+		w := &waiter{mode: a.Mode, purpose: a.Purpose, ttl: a.TTL, accepted: true, isConversion: l.entry.IsHeld()}
 		w.fence.isPersistent = l.entry.IsPersistent()
 		w.ignoresDeadlockWait, w.expectsLocalFS = a.IgnoresDeadlockWait, a.ExpectsDisk
 		l.async, l.wait = true, w

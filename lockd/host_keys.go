@@ -85,8 +85,8 @@ func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
 // MakeForLock executes a Make command for a caller that is about to lock the file. Unlike Execute,
 // it waits as a lock request does: until the caller is interrupted (ErrInterrupted) or the timeout
 // expires (ErrTimeout). The timeout may be Forever. A timeout of 0 waits at most Config.OpTimeout,
-// and not at all if the lease has expired; the error is then ErrNoQuorum. A host that is
-// shutting down would refuse the lock, so it refuses the file too, with ErrDraining.
+// and not at all if the lease has expired; the error is then ErrNoQuorum. If a drain or
+// a shutdown would refuse the lock, it refuses the file too, with ErrDraining.
 //
 // An error does not guarantee that the file was not created. If the name already existed, or an
 // earlier attempt in this call created it, the error is state.Exists and the result contains the
@@ -98,8 +98,8 @@ func (h *Host) MakeForLock(c *Call, op *statepb.Make, timeout time.Duration) (Re
 	start := time.Now()
 	remaining := func() time.Duration { return cmp.Or(timeout, h.cfg.OpTimeout) - time.Since(start) }
 	for left := remaining(); left > 0; left = remaining() {
-		if h.IsDraining() {
-			return Result{}, ErrDraining
+		if err := h.CheckNewcomer(c); err != nil {
+			return Result{}, err
 		}
 
 		// Bound each attempt, because execute cannot be interrupted while it waits for the user's

@@ -4,6 +4,7 @@
 package lockd
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -46,6 +47,8 @@ type Request struct {
 	IgnoresDeadlockWait bool
 	// IsOfLender is set if the holder of a scratch file takes back the lock that it has lent.
 	IsOfLender bool
+	// Purpose decides whether a drain serves the request.
+	Purpose Purpose
 
 	process uint32 // see processOfCaller
 }
@@ -66,6 +69,7 @@ const Forever time.Duration = math.MaxInt64
 func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	r.process = h.processOfCaller(c)
 	h.mu.Lock()
+	refusal := h.drain.checkRequest(c, l, &r)
 	if l.wait != nil || l.unclaimedGrant() != nil {
 		h.updateTime()
 		if w, claimed := h.resumeInterrupted(c, l, &r, queue.None); claimed || w != nil {
@@ -73,7 +77,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 			return h.awaitGrant(c, l, w, r)
 		}
 	}
-	if err := h.checkRequest(l, &r); err != nil {
+	if err := cmp.Or(h.checkRequest(l, &r), refusal); err != nil {
 		h.unlock()
 		return err
 	}
@@ -82,6 +86,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	now := h.updateTime()
 	h.initRequest(l, c, r.process, r.Ino)
 	l.entry.Task = r.Task
+	l.entry.IsOutput = r.Purpose == ForOutput
 	l.setValueKind(r.ValueKind)
 	h.noteSharedKey(l, &r)
 	if !h.mustDelayGrant(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
@@ -100,8 +105,9 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	r.process = h.processOfCaller(c)
 	h.mu.Lock()
+	refusal := h.drain.checkRequest(c, l, &r)
 	h.resumeInterrupted(c, l, nil, queue.None)
-	if err := h.checkRequest(l, &r); err != nil {
+	if err := cmp.Or(h.checkRequest(l, &r), refusal); err != nil {
 		h.unlock()
 		return err
 	}
@@ -109,6 +115,7 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	now := h.updateTime()
 	h.initRequest(l, c, r.process, r.Ino)
 	l.entry.Task = r.Task
+	l.entry.IsOutput = r.Purpose == ForOutput
 	l.setValueKind(r.ValueKind)
 	h.noteSharedKey(l, &r)
 	if !h.mustDelayGrant(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
@@ -132,13 +139,14 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 func (h *Host) Convert(c *Call, l *Lock, r Request) error {
 	r.process = h.processOfCaller(c)
 	h.mu.Lock()
+	refusal := h.drain.checkRequest(c, l, &r)
 	now := h.updateTime()
 	r.Ino = l.entry.Ino
 	if w, claimed := h.resumeInterrupted(c, l, &r, l.Mode()); claimed || w != nil {
 		h.unlock()
 		return h.awaitGrant(c, l, w, r)
 	}
-	if granted, err := h.tryConvert(l, &r, now); granted || err != nil {
+	if granted, err := h.tryConvert(l, &r, now, refusal); granted || err != nil {
 		h.unlock()
 		return err
 	}
@@ -153,10 +161,11 @@ func (h *Host) Convert(c *Call, l *Lock, r Request) error {
 // lock itself has been lost.
 func (h *Host) ConvertAsync(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
+	refusal := h.drain.checkRequest(c, l, &r)
 	now := h.updateTime()
 	r.Ino = l.entry.Ino
 	h.resumeInterrupted(c, l, nil, queue.None)
-	granted, err := h.tryConvert(l, &r, now)
+	granted, err := h.tryConvert(l, &r, now, refusal)
 	if granted {
 		h.notifier.notifyListener(l, h.lockNotice(notice.Converted, l))
 	}
@@ -181,11 +190,14 @@ func (h *Host) Cancel(l *Lock) bool {
 	return w.finished && w.err == ErrInterrupted
 }
 
-// tryConvert converts a lock if that is possible without waiting.
-func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err error) {
+// tryConvert converts a lock if that is possible without waiting. refusal is the drain's verdict.
+func (h *Host) tryConvert(l *Lock, r *Request, now int64, refusal error) (granted bool, err error) {
 	h.mu.AssertHeld()
-	if err := h.checkConversion(l, r); err != nil {
+	if err := cmp.Or(h.checkConversion(l, r), refusal); err != nil {
 		return false, err
+	}
+	if r.Mode > queue.NL && !r.IsOfLender {
+		l.entry.IsOutput = false // its program has asked for a lock
 	}
 	if l.entry.IsPersistent() {
 		r.Flags |= queue.Persistent
@@ -324,9 +336,7 @@ func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 		h.ticker.tickFast() // so that it is reported in time
 	}
 	h.setTTL(l, expires)
-	if h.phase == phaseDraining {
-		h.askToYield(l)
-	}
+	h.askToYield(l)
 
 	kind := notice.Granted
 	if convert {

@@ -50,9 +50,10 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 		own, isComplete = h.ownLocks.find(c, l, r.Mode)
 		w.search.needsLongSearch = !isComplete
 	}
-	// The search may have released the mutex, so check the phase and the request again.
+	// The search may have released the mutex, so check the drain, the phase and the request again.
+	isRefusedByDrain := h.drain.checkRequest(c, l, &r) != nil
 	isAllowedInPhase := h.phase == phaseRunning || (convert && h.phase == phaseDraining)
-	if !w.finished && !isAllowedInPhase {
+	if !w.finished && (isRefusedByDrain || !isAllowedInPhase) {
 		h.finishWait(l, ErrDraining)
 	}
 	if w.finished { // released, lost or refused during the search

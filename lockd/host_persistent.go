@@ -4,6 +4,7 @@
 package lockd
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/lockfs/lockfs/lockd/internal/recording"
@@ -68,13 +69,19 @@ func (h *Host) EndPersistence(c *Call, l *Lock) error {
 // expires.
 func (h *Host) adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adoption) error {
 	process := h.processOfCaller(c)
-	h.lockAndUpdateTime()
-	if err := h.checkRequest(l, &a.Request); err != nil {
+	h.mu.Lock()
+	var refusal error
+	if orphan.Key() == 0 { // the command under a keyed lock is already running
+		refusal = h.drain.checkRequest(c, l, &a.Request)
+	}
+	h.updateTime()
+	if err := cmp.Or(h.checkRequest(l, &a.Request), refusal); err != nil {
 		h.unlock()
 		return err
 	}
 	h.initRequest(l, c, process, a.Ino)
 	l.entry.Task = a.Task
+	l.entry.IsOutput = false
 	if err := h.checkFence(c, l, a.Mode); err != nil {
 		h.unlock()
 		return err

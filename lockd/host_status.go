@@ -10,29 +10,30 @@ import (
 
 // Status is a snapshot of a host's condition, as shown in `.lockfs/status` and in metrics.
 type Status struct {
-	Name      string
-	Session   uint64 // 0 if there is no session
-	Lease     time.Duration
-	Jeopardy  bool
-	Draining  bool
-	Index     uint64 // last applied log index
-	Leader    string
-	Locks     int    // held locks plus waiting requests
-	Waiting   int    // waiting requests
-	Cached    int    // cached locks that no process is using
-	Pending   int    // commands awaiting a result
-	Deadlocks uint64 // waits failed with ErrDeadlock since startup
-	Losses    uint64 // sessions lost since startup
-	Counters  Counters
-	Nodes     uint64
-	Bytes     uint64
+	Name       string
+	Session    uint64 // 0 if there is no session
+	Lease      time.Duration
+	Jeopardy   bool
+	Draining   bool      // the host is shutting down
+	DrainStart time.Time // when `lockfs drain` began; zero without a drain, and in a shutdown
+	Index      uint64    // last applied log index
+	Leader     string
+	Locks      int    // held locks plus waiting requests
+	Waiting    int    // waiting requests
+	Cached     int    // cached locks that no process is using
+	Pending    int    // commands awaiting a result
+	Deadlocks  uint64 // waits failed with ErrDeadlock since startup
+	Losses     uint64 // sessions lost since startup
+	Counters   Counters
+	Nodes      uint64
+	Bytes      uint64
 }
 
 // States lists the possible results of Status.State.
 var States = []string{"safe", "jeopardy", "lost", "draining"}
 
 // State summarizes the status in one word: "safe", "jeopardy" (half of the lease has passed),
-// "lost" (there is no session) or "draining".
+// "lost" (there is no session) or "draining" (in a drain or a shutdown).
 func (s Status) State() string {
 	switch {
 	case s.Draining:
@@ -41,6 +42,8 @@ func (s Status) State() string {
 		return "lost"
 	case s.Jeopardy:
 		return "jeopardy"
+	case !s.DrainStart.IsZero():
+		return "draining"
 	}
 	return "safe"
 }
@@ -78,6 +81,9 @@ func (h *Host) Status() Status {
 	defer h.unlock()
 	h.session.addToStatus(&s)
 	s.Draining = h.phase == phaseDraining
+	if !s.Draining {
+		s.DrainStart = h.drain.startTime()
+	}
 	s.Leader = h.leader
 	s.Locks = h.table.Len()
 	s.Waiting = h.table.WaitingCount()

@@ -76,9 +76,13 @@ func (l *Lock) yieldsToDrain() bool {
 	if l.rare == nil || l.Mode() <= queue.NL || l.entry.Flags&queue.NoBAST != 0 {
 		return false
 	}
-	isOfPackage := l.rare.grace == NoticeGrace || (l.entry.Task != 0 && l.rare.ttl != nil)
-	return isOfPackage && !l.hasPromisedToStop() && !l.entry.IsPersistent()
+	isOrdinary := l.rare.grace == NoticeGrace || (l.entry.Task != 0 && l.rare.ttl != nil)
+	return isOrdinary && !l.hasPromisedToStop() && !l.entry.IsPersistent()
 }
+
+// isOfPackage reports whether l's holder has declared itself as the packages do: with a task, or by
+// asking for notice or a grace period.
+func (l *Lock) isOfPackage() bool { return l.entry.Task != 0 || (l.rare != nil && l.rare.grace != 0) }
 
 // canEndWithSession reports whether l needs nothing at shutdown but a notice and a mark.
 func (l *Lock) canEndWithSession() bool {

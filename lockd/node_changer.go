@@ -131,7 +131,7 @@ func (nc *nodeChanger) lockForMove(c *Call, ino, dir uint64) (unlock func(), err
 		return unpin, nil
 	}
 	l := new(Lock)
-	if err := nc.host.Lock(c, l, Request{Ino: dir, Mode: queue.CW, Flags: queue.NoQueue}); err != nil {
+	if err := nc.host.Lock(c, l, Request{Ino: dir, Mode: queue.CW, Flags: queue.NoQueue, Purpose: forDaemon}); err != nil {
 		return nil, err
 	}
 	return func() { nc.host.Release(l) }, nil

@@ -36,7 +36,7 @@ func (nc *nodeChanger) changeFence(c *Call, ino uint64, cmd *statepb.Command) er
 func (nc *nodeChanger) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
 	c.ParkOnce()
 	l := &Lock{rare: &rareFields{isInternal: true}}
-	return l, nc.host.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
+	return l, nc.host.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue, Purpose: forDaemon})
 }
 
 // runWhenOutcomeKnown calls f once a command has either been applied or failed for good. err is the

@@ -122,6 +122,22 @@ func (pl *processLocks) requestedBy(process uint32) lockSet { return pl.byReques
 // openedBy returns the reported locks that others have requested on a process's descriptors.
 func (pl *processLocks) openedBy(process uint32) lockSet { return pl.byOpener[process] }
 
+// unreportedLocks yields the held locks that requestedBy and openedBy do not know yet.
+func (pl *processLocks) unreportedLocks() iter.Seq[*Lock] { return pl.reports.newestLocks }
+
+// locksOn yields the held locks whose descriptors are open on a file. It misses an unreported one
+// if the file is not the resource itself.
+func (pl *processLocks) locksOn(file process.File) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		for t := range pl.table.HeldLocks(file.Ino) {
+			if l := t.User.(*Lock); l.File == file && !yield(l) {
+				return
+			}
+		}
+		pl.byOtherFile[file].All(yield)
+	}
+}
+
 // requester describes the process behind a request, in enough detail to find the locks that it
 // holds or has inherited.
 type requester struct {

@@ -14,6 +14,7 @@ type waiter struct {
 	// What was requested.
 	mode                queue.Mode
 	flags               queue.Flags
+	purpose             Purpose
 	isConversion        bool
 	isFromOpen          bool // the request comes from open(2)
 	hasTimeout          bool
@@ -55,6 +56,7 @@ func newWaiter(c *Call, l *Lock, r *Request, isConversion bool) *waiter {
 		fence:        fenceWait{isPersistent: l.entry.IsPersistent()},
 	}
 	w.flags = r.Flags
+	w.purpose = r.Purpose
 	w.heldSince = l.entry.Since
 	w.ignoresDeadlockWait = r.IgnoresDeadlockWait || c.ignoresDeadlockWait()
 	w.expectsLocalFS = c != nil && c.ExpectsLocalFS

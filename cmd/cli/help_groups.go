@@ -25,7 +25,7 @@ var commandsByTask = map[string][]helpGroup[string]{
 		{"Publish and follow members and values", []string{"register", "watch", "services", "maintenance"}},
 		{"Use a lock that your shell holds", []string{"value", "convert", "notices", "token"}},
 		{"Set up a cluster", []string{"mount", "standby", "invite", "join", "init", "keygen", "cert"}},
-		{"Operate a cluster", []string{"status", "hosts", "ready", "reload", "upgrade", "snapshot", "leave", "watchdog"}},
+		{"Operate a cluster", []string{"status", "hosts", "ready", "reload", "drain", "upgrade", "snapshot", "leave", "watchdog"}},
 		{"Other commands", []string{"bench", "completion", "version", "help"}},
 	},
 }

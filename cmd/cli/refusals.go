@@ -69,7 +69,10 @@ func describeFullDisk(status control.Fields) string {
 
 // explainNoLocks makes e say which of the causes of ENOLCK applies.
 func explainNoLocks(e *exit.Error, status control.Fields, path string) {
-	if status.Get("state") == "draining" {
+	if status.Get("draining-since") != "" {
+		e.What = "no lock granted: this host is draining"
+		e.Do = "try again on another host, or after its restart or lockfs drain --end"
+	} else if status.Get("state") == "draining" {
 		e.What = "no lock granted: the daemon is shutting down"
 		e.Do = "try again when it has restarted, or on another host"
 	} else if reason := control.FenceRefusal(path); reason != "" {

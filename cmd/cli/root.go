@@ -70,7 +70,7 @@ func New() *cobra.Command {
 	root := newRoot(
 		run.Command(daemon.Version), run.HoldCommand(), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), jobsCommand(), statusCommand(), hostsCommand(),
-		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
+		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), drainCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), standbyCommand(), systemd.DependentsCommand(),
 		discovery.RegisterCommand(), discovery.WatchCommand(), servicesCommand(), maintenanceCommand(),
 		bench.Command(), versionCommand(), manCommand(), help,

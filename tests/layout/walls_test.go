@@ -18,6 +18,7 @@ import (
 // own. Those with a package of their own need no entry, because the compiler guards their fields.
 var components = map[string][]string{
 	"deadlockDetector": {"cycleWaits"},
+	"drain":            {},
 	"holderQueries":    {},
 	"lateGrants":       {"holderWatch", "tryLockDelay"},
 	"mounts":           {},

@@ -15,11 +15,15 @@ import (
 //	                       that were freed
 //	upgrade [now]          report the cluster's format level as JSON; with now, first raise it
 //	                       if all hosts support the next level
+//	drain begin|status|end see runDrainCommand
 func (d *daemon) runControlCommand(ctx context.Context, line string) (string, error) {
+	words := strings.Fields(line)
+	if len(words) == 2 && words[0] == "drain" { // it needs no log, and so works throughout a reload
+		return d.runDrainCommand(words[1])
+	}
 	if !d.hasLog() {
 		return "", errNotOpen
 	}
-	words := strings.Fields(line)
 	switch {
 	case len(words) == 1 && words[0] == "leave":
 		return "", d.requestLeave(ctx)
@@ -28,7 +32,7 @@ func (d *daemon) runControlCommand(ctx context.Context, line string) (string, er
 	case len(words) == 1 && words[0] == "upgrade", len(words) == 2 && words[0] == "upgrade" && words[1] == "now":
 		return d.upgrade(ctx, len(words) == 2)
 	}
-	return "", fmt.Errorf("no such command; the commands are: leave, remove NAME [force], upgrade [now]")
+	return "", fmt.Errorf("no such command; the commands are: leave, remove NAME [force], upgrade [now], drain begin|status|end")
 }
 
 // upgrade returns the cluster's format level as JSON. If now is true, it first raises the level.

@@ -90,6 +90,9 @@ func (d *daemon) Warning() string {
 	}
 
 	var warnings []string
+	if !a.Host.Status().DrainStart.IsZero() {
+		warnings = append(warnings, "this host is draining, and refuses newcomers until a restart or lockfs drain --end")
+	}
 	if full := a.Node.FullDisks(); len(full) > 0 {
 		warnings = append(warnings, "new files and larger values may be refused: the disk is full on "+strings.Join(full, ", "))
 	}

@@ -18,7 +18,8 @@ import (
 func (d *daemon) witnessFields() []fs.StatusField {
 	s := d.host.Status()
 	return []fs.StatusField{
-		{Key: "host", Value: s.Name}, {Key: "state", Value: s.State()}, {Key: "session", Value: strconv.FormatUint(s.Session, 10)},
+		{Key: "host", Value: s.Name}, {Key: "state", Value: s.State()}, {Key: "draining-since", Value: timeText(s.DrainStart)},
+		{Key: "session", Value: strconv.FormatUint(s.Session, 10)},
 		{Key: "leader", Value: s.Leader}, {Key: "index", Value: strconv.FormatUint(d.host.View().Index(), 10)},
 	}
 }

@@ -116,7 +116,7 @@ var meanings = []meaning{
 	{syscall.EDEADLK, Refused, "waiting would deadlock", "release a lock of this process or of the other one, then try again"},
 	{syscall.EACCES, Refused, "no permission", "NL, CR and PR require read permission; CW, PW and EX require write permission"},
 	{syscall.EPERM, Refused, "not permitted", "ask the owner of the file or root"},
-	{syscall.ENOLCK, Refused, "no lock granted: the limit on locks or waiting requests was reached, this host is shutting down, or the lock was lost",
+	{syscall.ENOLCK, Refused, "no lock granted: the limit on locks or waiting requests was reached, this host is draining or shutting down, or the lock was lost",
 		"see lockfs status; if the file is fenced, its attribute user.lockfs.fencing says whether this host can fence"},
 	{syscall.EFBIG, Refused, "the value is too large", "the limit is 256 KiB unless the cluster sets another"},
 	{syscall.ESTALE, Refused, "the value changed under the lock, or the file was removed", "read it again"},

@@ -176,7 +176,7 @@ func openUnlessShuttingDown(ctx context.Context, path string, flags int) (int, e
 	if !errors.Is(err, unix.ENOENT) {
 		return fd, err
 	}
-	if hostState(path) == "draining" && unix.Access(filepath.Dir(path), unix.W_OK) == nil {
+	if hostState(path) == stateShuttingDown && unix.Access(filepath.Dir(path), unix.W_OK) == nil {
 		return -1, errShuttingDown
 	}
 	return lockfile.OpenKey(ctx, path, flags)

@@ -339,6 +339,10 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	case errors.Is(err, errHeldDirectory):
 		j.note("waiting for the hold to end")
 		return true
+	case errors.Is(err, unix.ENOLCK) && hostState(j.path) == stateDraining:
+		// The next attempt fails for another reason once a host has run the job, or the period is over.
+		j.note("this host is draining, so waiting for another host to run the job")
+		return true
 	case !isOutage(j.path, err):
 		return errors.Is(err, unix.ESTALE) // the file was removed
 	}

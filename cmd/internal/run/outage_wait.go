@@ -23,17 +23,18 @@ import (
 // creating the file, do not. A failed attempt must leave no descriptor open.
 //
 // The -n and -w flags limit the retries. Without them, retryThroughOutage waits indefinitely for a
-// quorum, and up to outageRetryTimeout for the daemon.
+// quorum or the end of a drain, and up to outageRetryTimeout for the daemon.
 //
-// It does not wait for a daemon that was already down or shutting down at the first attempt. During
-// a system shutdown, that wait would stall any service whose stop command takes a lock.
+// It does not wait for a daemon that was already down, draining or shutting down at the first
+// attempt. During a system shutdown, that wait would stall any service whose stop command takes a lock.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	if !o.isAdoption() && !o.resolvesInTime(path) {
 		return o.waitFlags.Error(o.commandName, path, errNoResponse)
 	}
-	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
+	wasRunning := !o.waitFlags.NoWait && isMounted(path) && !o.refusesNewcomers(path)
 	patience := outageRetryTimeout
 	reported := ""
+	isDraining := false
 	for {
 		err := attemptOnMount(path, attempt)
 		if err == nil || o.isAdoption() || o.mayHaveLeftOrphan(err) {
@@ -45,6 +46,12 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 		}
 
 		fault := describeNoContact(path)
+		if state := hostState(path); state != control.NoResponseReason {
+			isDraining = state == stateDraining
+		}
+		if isDraining { // the wait is not limited, as for any other fault that has a name
+			fault = "this host is draining"
+		}
 		pause := retryPause()
 		if fault == "" && o.waitFlags.Limit == 0 {
 			patience -= pause
@@ -89,11 +96,15 @@ func (o *options) explainShutdown(path string, err error) error {
 	if !errors.Is(err, unix.ENOLCK) {
 		return err
 	}
-	if state := hostState(path); state != "draining" && state != "" {
-		return err
+	switch hostState(path) {
+	case stateDraining:
+		return &exit.Error{Op: o.commandName, Path: path, What: "not granted in time, because this host is draining",
+			Do: "try again on another host, or after its restart or lockfs drain --end", Code: exit.Unavailable}
+	case stateShuttingDown, "":
+		return &exit.Error{Op: o.commandName, Path: path, What: "not granted in time, because its daemon is shutting down",
+			Do: "try again when it has restarted, or on another host", Code: exit.Unavailable}
 	}
-	return &exit.Error{Op: o.commandName, Path: path, What: "not granted in time, because its daemon is shutting down",
-		Do: "try again when it has restarted, or on another host", Code: exit.Unavailable}
+	return err
 }
 
 // mayHaveLeftOrphan reports whether a failed request for a persistent lock may have left an orphan,
@@ -130,7 +141,7 @@ func retryPause() time.Duration {
 
 // isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
 func isOutage(path string, err error) bool {
-	if errors.Is(err, unix.ENOLCK) { // either a limit was reached or the daemon is shutting down
+	if errors.Is(err, unix.ENOLCK) { // a limit was reached, or the host is draining or shutting down
 		return hostState(path) != "safe"
 	}
 	return isCutOff(err) || isDaemonDown(err)
@@ -139,16 +150,33 @@ func isOutage(path string, err error) bool {
 // isCutOff reports whether an attempt failed because the cluster did not respond.
 func isCutOff(err error) bool { return errors.Is(err, unix.EIO) || errors.Is(err, errNoResponse) }
 
-// hostState returns the "state" status field of the daemon that serves path, or "" if there is no
-// such daemon.
-func hostState(path string) string {
-	return queryMount(path, func(m control.Mount, _ string) string {
-		if m.Root != "/" { // a partial mount, as in a container, has no status file
-			return "safe"
-		}
-		status, _ := m.Status("run") // an error means that the daemon has stopped
-		return status.Get("state")
-	})
+// The status field "state" is "draining" in both of these cases.
+const (
+	stateDraining     = "draining" // after `lockfs drain`
+	stateShuttingDown = "shutting down"
+)
+
+// refusesNewcomers reports whether the host is draining or shutting down. It waits for a slow daemon
+// as long as the request would, because the answer decides whether a refusal is final.
+func (o *options) refusesNewcomers(path string) bool {
+	limit := max(cmp.Or(o.waitFlags.remaining(), outageRetryTimeout), mountQueryTimeout)
+	state := queryMountWithin(limit, path, readHostState)
+	return state == stateDraining || state == stateShuttingDown
+}
+
+// hostState returns the "state" status field of the daemon that serves path, or stateShuttingDown.
+// It returns "" if there is no such daemon.
+func hostState(path string) string { return queryMount(path, readHostState) }
+
+func readHostState(m control.Mount, _ string) string {
+	if m.Root != "/" { // a partial mount, as in a container, has no status file
+		return "safe"
+	}
+	status, _ := m.Status("run") // an error means that the daemon has stopped
+	if status.Get("state") == stateDraining && status.Get("draining-since") == "" {
+		return stateShuttingDown
+	}
+	return status.Get("state")
 }
 
 // isMounted reports whether a running daemon serves path, which need not exist.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
@@ -28,6 +29,9 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 
 	t.add("host", s.Name)
 	t.add("state", s.State())
+	if !s.DrainStart.IsZero() {
+		t.add("draining-since", s.DrainStart.UTC().Format(time.RFC3339))
+	}
 	number("session", s.Session)
 	t.add("lease", s.Lease.String())
 	t.add("leader", s.Leader)

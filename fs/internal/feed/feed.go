@@ -147,7 +147,7 @@ func (f *Feed) wakeReader() {
 func (f *Feed) appendLease(text []byte) []byte {
 	host := f.table.Host
 	draining := 0
-	if host.IsDraining() {
+	if host.RefusesNewcomers() {
 		draining = 1
 	}
 	text = fmt.Appendf(text, "lease left=%d ttl=%d draining=%d",

@@ -180,7 +180,7 @@ func (s *Stream) applyFindings(names []string, findings []finding, hadRisk bool)
 	now := host.Now()
 	returnDeadline := now + host.SessionTTL()
 	// The holders on this host step down when its daemon starts to shut down.
-	isDraining := host.IsDraining()
+	isDraining := host.IsShuttingDown()
 	if p.hadOutage || hadRisk || (isDraining && !p.isDraining) {
 		p.list.expectAbsences(returnDeadline, p.hadOutage)
 	}

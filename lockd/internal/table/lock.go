@@ -19,6 +19,8 @@ type Lock struct {
 	// after the unlink. Without this flag, the lock prevents unlinking.
 	OutlivesName bool
 
+	IsOutput bool // for the caller's use; it is here to fill the padding
+
 	isPersisting, isBecomingOrphan bool // see persistent.go
 
 	// The table sets the fields from Mode through Token. The caller may read them.

@@ -16,7 +16,7 @@ arch=$(go env GOHOSTARCH) || exit 1
 main() {
 	mkdir -p "$dir" || exit 1
 	step tools install_packages systemd-container
-	step debian make_debian "$dir/root.tar" cron,dbus,e2fsprogs,iproute2,mount,procps,systemd,systemd-sysv
+	step debian make_debian "$dir/debian.tar" cron,dbus,e2fsprogs,iproute2,mount,needrestart,procps,systemd,systemd-sysv
 	step packages build_versions
 	step root unpack_root
 	trap 'remove_cgroup "lockfs-systemd-$$"; rm -rf "$root"' EXIT
@@ -27,7 +27,7 @@ main() {
 unpack_root() {
 	rm -rf "$root" "$dir/peers"
 	mkdir "$root" "$dir/peers"
-	tar --extract --directory="$root" --exclude='./dev/*' <"$dir/root.tar"
+	tar --extract --directory="$root" --exclude='./dev/*' <"$dir/debian.tar"
 	cp -r "$dir/earlier" "$dir/present" "$root"
 	echo 'APT::Get::Assume-Yes "true";' >"$root/etc/apt/apt.conf.d/yes"
 	mkdir -p "$root/etc/systemd/system.conf.d" # see run_machine

@@ -3,11 +3,12 @@
 install_page=cmd/manual/install.md
 cluster_page=cmd/manual/cluster.md
 membership_page=cmd/manual/membership.md
+production_page=cmd/manual/production.md
 systemd_page=cmd/manual/systemd.md
 
 run_steps() {
 	local name
-	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
+	for name in install upgrade stop_drains reload needrestart drain stop_in_reload bad_settings from_a_shell going_back \
 		policy released_units sandboxes posix_mount private_mount stop_order slow_stop restart own_end failed_start path_unit missed_change \
 		crash hang requires mask early_mask mask_in_etc fstab reboot after_reboot no_majority removal invite failed_join join \
 		late_address changed_address once_per outages reboot_in_turn witness; do
@@ -134,6 +135,42 @@ test_reload() {
 	fed=$(show lockfs WatchdogTimestampMonotonic)
 	await fails has lockfs WatchdogTimestampMonotonic "$fed"
 	test_stop_drains
+}
+
+# test_needrestart upgrades the package, and then lets needrestart restart services, as Ubuntu does.
+test_needrestart() {
+	local service
+	on systemd-run --unit under-run lockfs run /locks/under-run sleep infinity
+	await is_held under-run
+	service=$(show under-run InvocationID)
+	replaces_daemon install_version present
+	keeps_daemon on needrestart -r a
+	has under-run InvocationID "$service"
+
+	on mv /etc/needrestart/conf.d/lockfs.conf /root
+	prints under-run.service on needrestart -b -r l
+	on mv /root/lockfs.conf /etc/needrestart/conf.d
+	on systemctl stop under-run
+}
+
+# test_drain follows the manual's routine restart while a job holds a lock.
+test_drain() {
+	local before restart
+	before=$(daemon_pid)
+	type_from $production_page 'lockfs drain' &
+	restart=$!
+	await prints draining-since on lockfs status
+	exits 65 on lockfs run /locks/newcomer true
+	has lockfs MainPID "$before"
+	replaces_daemon on systemctl reload lockfs
+	exits 65 on lockfs run /locks/newcomer true
+
+	before=$(daemon_pid)
+	release
+	wait $restart
+	is_new_daemon "$before"
+	on lockfs run /locks/newcomer true
+	hold
 }
 
 test_stop_in_reload() {
