@@ -9,40 +9,65 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/time/rate"
 
+	"github.com/lockfs/lockfs/fs/internal/dirflock"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// The kernel handles flock(2) on a directory without the daemon, so every mount grants it. Nothing
-// in a reply can change that. The daemon could hold the kernel's lock itself and look for waiters in
-// /proc/locks, but it would have to do so for every open without O_DIRECTORY, and would still miss
-// those from other PID namespaces.
-//
-// The open is therefore the only call that can fail. Its flags do not reveal that flock(2) will
-// follow: grep(1) passes the same ones as flock(1). That leaves the program's name. A shell is
-// refused too, because `flock 9 9<DIR` is the usual reason for it to open a directory in this way.
+// The kernel handles flock(2) on a directory without the daemon, so every host would grant it.
+// Package dirflock prevents that while the directory is open. This file decides for which opens.
 
-// flagsOfOtherOpens are flags that flock(1) never passes, and nearly every other program does.
-const flagsOfOtherOpens = syscall.O_DIRECTORY | syscall.O_NONBLOCK | syscall.O_NOFOLLOW
+// listingFlags are the flags that glibc's opendir(3), ls(1) and find(1) pass. Such opens are exempt,
+// because blocking flock(2) takes several times as long as listing a small directory.
+const listingFlags = syscall.O_DIRECTORY | syscall.O_NONBLOCK
 
-var directoryFlockWarnings = rate.Sometimes{Interval: time.Second}
-
-// flockOpeners are the programs that open a file for flock(1).
-var flockOpeners = []string{"flock", "sh", "ash", "dash", "bash", "ksh", "ksh93", "mksh", "zsh"}
-
-// opensForFlock reports whether a thread belongs to one of flockOpeners. A script has its own name
-// as its command, and an applet of BusyBox has that program.
-func opensForFlock(thread uint32) bool {
-	return slices.Contains(flockOpeners, process.Comm(thread)) || slices.Contains(flockOpeners, process.Program(thread))
+func (f *FS) newFlockBlocker() *dirflock.Blocker {
+	return dirflock.New(dirflock.Options{
+		MountPoint: f.kernel.MountPoint(),
+		Dev:        f.dev,
+		PathOf:     func(ino uint64) string { return f.host.View().Path(ino) },
+		Logger:     f.log,
+	})
 }
 
-// refuseDirectoryFlock returns EISDIR if an OPENDIR comes from flock(1) or a shell's redirection.
-func (f *FS) refuseDirectoryFlock(in *fuse.OpenIn) fuse.Status {
-	if in.Flags&flagsOfOtherOpens != 0 || in.Pid == 0 || !opensForFlock(in.Pid) {
+// blockFlock keeps programs from locking a directory exclusively with flock(2) until d is closed,
+// unless the open is exempt. It must return before the reply, since that call can follow immediately.
+func (d *dirHandle) blockFlock(f *FS, in *fuse.OpenIn) fuse.Status {
+	isListing := in.Flags&listingFlags == listingFlags
+	if f.flockBlocker == nil || isListing || f.opensLockspace(in) {
+		return fuse.OK
+	}
+	if err := f.flockBlocker.Block(d.ino, func() { f.park(&in.InHeader) }); err != nil {
+		return fuse.Status(syscall.ENOTCONN)
+	}
+	d.blocksFlock = true
+	return fuse.OK
+}
+
+// opensLockspace reports whether a thread opens a directory as libdlm does: with O_DIRECTORY, and
+// after it has taken an NL lock on it. libdlm wants a flock(2) that is local to the host.
+func (f *FS) opensLockspace(in *fuse.OpenIn) bool {
+	if in.Flags&syscall.O_DIRECTORY == 0 {
+		return false
+	}
+	return slices.ContainsFunc(f.handles.ofResource(in.NodeId), func(h *handle) bool {
+		return h.lock.Opener == in.Pid && h.lock.Mode() == queue.NL
+	})
+}
+
+var flockCommandWarnings = rate.Sometimes{Interval: time.Second}
+
+// refuseFlockCommand returns EISDIR if an OPENDIR comes from flock(1). Safety does not depend on
+// this, but `flock -n DIR job` would otherwise skip its job every time, without a message. Only the
+// name gives the command away, because grep(1) passes the same flags.
+func (f *FS) refuseFlockCommand(in *fuse.OpenIn) fuse.Status {
+	const flagsOfOtherPrograms = syscall.O_DIRECTORY | syscall.O_NONBLOCK | syscall.O_NOFOLLOW
+	if in.Flags&flagsOfOtherPrograms != 0 || in.Pid == 0 || process.Comm(in.Pid) != "flock" {
 		return fuse.OK
 	}
 
-	directoryFlockWarnings.Do(func() {
+	flockCommandWarnings.Do(func() {
 		ino := in.NodeId
 		if nodeid.IsControl(ino) {
 			ino, _ = f.control.Resource(ino)
@@ -52,7 +77,7 @@ func (f *FS) refuseDirectoryFlock(in *fuse.OpenIn) fuse.Status {
 		if !f.rules.hasLockFiles {
 			file = path.Join("/", controlName, "tree", file)
 		}
-		f.log.Warn("refused to open a directory for flock(1) or a shell, because flock(2) on it would not exclude other hosts; use its lock file",
+		f.log.Warn("refused to open a directory for flock(1), because flock(2) on it would not exclude other hosts; use its lock file",
 			"directory", dir, "file", file)
 	})
 	return fuse.Status(syscall.EISDIR)

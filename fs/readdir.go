@@ -21,6 +21,8 @@ type dirHandle struct {
 	ino      uint64
 	opener   uint32        // thread ID
 	openedAt time.Duration // on the host's clock
+	// blocksFlock means that FS.flockBlocker counts this open; see flock_directory.go.
+	blocksFlock bool
 
 	mu     sync.Mutex
 	lockID uint64 // ID of the handle for the directory's lock, or 0; see ioctl_directory.go
@@ -64,7 +66,7 @@ func isLargeDir(view *state.View, dir uint64) bool {
 // OpenDir opens a directory. Unless the directory is large or has short-lived files, the kernel
 // caches its listing until an entry changes.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if st := f.refuseDirectoryFlock(in); st != fuse.OK {
+	if st := f.refuseFlockCommand(in); st != fuse.OK {
 		return st
 	}
 	if nodeid.IsControl(in.NodeId) {
@@ -88,7 +90,11 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	if f.mayCacheListing(n) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
-	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
+	d := &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}
+	if st := d.blockFlock(f, in); st != fuse.OK {
+		return st
+	}
+	return f.addFile(in, d, out)
 }
 
 func (f *FS) mayCacheListing(dir *state.Node) bool {
@@ -227,6 +233,9 @@ func (d *dirHandle) close(f *FS) {
 	lockID := d.lockID
 	d.mu.Unlock()
 	f.closeFile(f.handles.remove(lockID))
+	if d.blocksFlock {
+		f.flockBlocker.Unblock(d.ino)
+	}
 }
 
 // isFarSeek reports whether reaching the offset requires skipping many entries. Such a seek is

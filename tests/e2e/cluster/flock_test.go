@@ -103,13 +103,10 @@ func TestFlockCommandRefusesADirectory(t *testing.T) {
 	d := harness.Start(t, "lock", "posix")
 	s := d.Shell(t)
 	s.MustRun("mkdir $M/db; echo text >$M/db/a")
-	s.MustRun(`printf '#!/bin/sh\nexec 9<$1; flock -n 9\n' >$T/job; chmod +x $T/job`)
 	for _, mount := range []string{"$M", "$P"} {
 		for _, command := range []string{"flock %s/db true", "flock -sn %s/db/ true", "flock %s true"} {
 			s.MustExit(66, fmt.Sprintf(command, mount)+" 2>/dev/null")
 		}
-		s.MustExit(2, "$T/job "+mount+"/db 2>/dev/null")
-		s.MustExit(1, "{ flock -n 9; } 2>/dev/null 9<"+mount+"/db")
 		s.MustRun("cd " + mount + `; echo db/*; ls db; find db; sync db; tar cf $T/db.tar db; cp -r db $T/; grep -r text db; cd /`)
 		s.MustRun("python3 -SIc 'import os, sys; os.open(sys.argv[1], os.O_RDONLY)' " + mount + "/db")
 	}

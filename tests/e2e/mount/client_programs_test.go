@@ -37,6 +37,9 @@ var programs = map[string]harness.Program{
 	"repeat":              repeatProgram,
 	"flock-under-signals": flockUnderSignalsProgram,
 	"poll-error":          pollErrorProgram,
+
+	"flock-directory":      flockDirectoryProgram,
+	"flock-directory-loop": flockDirectoryLoopProgram,
 }
 
 // exitOnError prints err and exits with status 1, unless err is nil.

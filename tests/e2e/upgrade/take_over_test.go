@@ -26,6 +26,7 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	waiter := c.Hosts[1].Shell(t).Start("flock $M/x cat $M/x")
 	holder.MustRun("$BIN notices 9 -w 60 | grep blocking")
 	holder.MustRun("printf 123456789abcdef > $M/removed && exec 8<$M/removed && rm $M/removed")
+	holder.MustRun("mkdir $M/dir")
 	mustHold := func(value string) {
 		t.Helper()
 		if got := holder.MustRun("$BIN value 9 --set " + value + " && $BIN token 9"); got != token {
@@ -43,6 +44,9 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 			}
 			mustHold(fmt.Sprint(i))
 			compareStates(t, a, c.Hosts[2])
+		}
+		if program != old { // the second time, this closes a directory that the release has handed back
+			holder.MustExit(1, "exec 7<$M/dir; flock -n 7")
 		}
 	}
 
