@@ -82,9 +82,31 @@ func sameMemory(pidA, pidB uint32) bool {
 func descriptorsOf(pid uint32, file File) []uint32 { return readDescriptors(pid)[file] }
 
 // readDescriptors returns a process's descriptors, grouped by inode.
-func readDescriptors(pid uint32) map[File][]uint32 {
+func readDescriptors(pid uint32) map[File][]uint32 { return readDescriptorsWith(pid, identifyInTurn) }
+
+// An identifier returns the file of each of the descriptors in an open /proc/PID/fd. The file is zero
+// for a descriptor that has been closed.
+type identifier func(dirfd int, fds []uint32) []File
+
+func identifyInTurn(dirfd int, fds []uint32) []File {
+	files := make([]File, len(fds))
+	for i, fd := range fds {
+		files[i] = identify(dirfd, fd)
+	}
+	return files
+}
+
+func identify(dirfd int, fd uint32) File {
+	var st unix.Statx_t
+	if unix.Statx(dirfd, strconv.FormatUint(uint64(fd), 10), unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st) != nil {
+		return File{}
+	}
+	return File{Dev: unix.Mkdev(st.Dev_major, st.Dev_minor), Ino: st.Ino}
+}
+
+func readDescriptorsWith(pid uint32, identifyAll identifier) map[File][]uint32 {
 	for thread := pid; ; {
-		found, next := readThreadDescriptors(thread), thread
+		found, next := readThreadDescriptors(thread, identifyAll), thread
 		if !hasMemory(thread) { // the thread may have exited before or during the read
 			next = liveThread(pid)
 		}
@@ -95,7 +117,7 @@ func readDescriptors(pid uint32) map[File][]uint32 {
 	}
 }
 
-func readThreadDescriptors(pid uint32) map[File][]uint32 {
+func readThreadDescriptors(pid uint32, identifyAll identifier) map[File][]uint32 {
 	found := map[File][]uint32{}
 	dir := "/proc/" + strconv.FormatUint(uint64(pid), 10) + "/fd"
 	dirfd, err := unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -107,13 +129,10 @@ func readThreadDescriptors(pid uint32) map[File][]uint32 {
 	if err != nil {
 		return found
 	}
-	var st unix.Statx_t
-	for _, fd := range all {
-		if unix.Statx(dirfd, strconv.FormatUint(uint64(fd), 10), unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st) != nil {
-			continue
+	for i, file := range identifyAll(dirfd, all) {
+		if file != (File{}) {
+			found[file] = append(found[file], all[i])
 		}
-		f := File{Dev: unix.Mkdev(st.Dev_major, st.Dev_minor), Ino: st.Ino}
-		found[f] = append(found[f], fd)
 	}
 	return found
 }

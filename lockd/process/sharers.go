@@ -14,9 +14,11 @@ type Reference struct{ PID, FD uint32 }
 
 // ReadReferences returns a process's descriptors, grouped by inode. The map is empty if the process
 // has exited or cannot be inspected.
-func ReadReferences(pid uint32) map[File][]Reference {
+func ReadReferences(pid uint32) map[File][]Reference { return toReferences(pid, readDescriptors(pid)) }
+
+func toReferences(pid uint32, descriptors map[File][]uint32) map[File][]Reference {
 	all := map[File][]Reference{}
-	for file, fds := range readDescriptors(pid) {
+	for file, fds := range descriptors {
 		for _, fd := range fds {
 			all[file] = append(all[file], Reference{pid, fd})
 		}
