@@ -66,7 +66,7 @@ func (l *Loop) handlePoll(request, reply []byte) []byte {
 	body := request[inHeaderSize:]
 	fh, kh := native.Uint64(body[0:]), native.Uint64(body[8:])
 	flags, events := native.Uint32(body[16:]), native.Uint32(body[20:])
-	if observer, ok := l.poller.(PriorityObserver); ok && events&unix.POLLPRI != 0 {
+	if observer, ok := l.poller.(PriorityObserver); ok && asksForPriority(events) {
 		observer.NotePriorityPoll(fh, header(request).Pid)
 	}
 	revents := l.poller.Poll(fh, kh, flags, events)
@@ -75,6 +75,17 @@ func (l *Loop) handlePoll(request, reply []byte) []byte {
 	native.PutUint32(reply[outHeaderSize:], revents)
 	native.PutUint32(reply[outHeaderSize+4:], 0)
 	return reply[:size]
+}
+
+// asksForPriority reports whether a program has chosen to wait for POLLPRI. The kernel adds that event
+// to every select(2), so that call counts only if the descriptor is in exceptfds alone.
+func asksForPriority(events uint32) bool {
+	const (
+		ofReadSet  = PollReadable | 0x80  // POLLRDBAND
+		ofWriteSet = PollWritable | 0x200 // POLLWRBAND
+	)
+	isInOtherSet := events&ofReadSet == ofReadSet || events&ofWriteSet == ofWriteSet
+	return events&unix.POLLPRI != 0 && !isInOtherSet
 }
 
 // The events of poll(2).
