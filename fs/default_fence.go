@@ -8,6 +8,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
@@ -40,6 +41,9 @@ func (f *FS) guardedHandle(id uint64) *handle {
 // Open adds a descriptor to the fence table before any process has it. It skips background opens, whose
 // programs must watch the descriptor to learn of the grant.
 func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if err := g.checkOpen(in); err != nil {
+		return status(err, lockCall)
+	}
 	if st := g.RawFileSystem.Open(cancel, in, out); st != fuse.OK {
 		return st
 	}
@@ -57,8 +61,8 @@ func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenO
 		}
 		flags |= fencetable.Alias
 		hasListener = a.FeedID != 0
-	} else if flags == fencetable.Writable && h.hasOwnMode() {
-		flags |= fencetable.GuardsValue
+	} else if h.hasOwnMode() {
+		flags |= g.usesOfPlainOpen(h, in.Flags)
 	}
 	g.fs.host.GuardDescriptor(&h.lock, flags, hasListener)
 	h.lock.NoteResumed()
@@ -68,6 +72,58 @@ func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenO
 		return fuse.EIO
 	}
 	return fuse.OK
+}
+
+// usesOfPlainOpen describes an open that has taken a lock without naming a mode. One that appends, or
+// has created a scratch file, is only output. A write-only one may turn out to be.
+func (g guardedFS) usesOfPlainOpen(h *handle, openFlags uint32) fencetable.Flags {
+	uses := fencetable.Plain
+	if openFlags&syscall.O_ACCMODE == syscall.O_WRONLY {
+		uses |= fencetable.GuardsValue
+	}
+	if openFlags&syscall.O_APPEND != 0 || g.fs.scratchFiles.of(h) != nil {
+		uses |= fencetable.Unasked
+	}
+	return uses
+}
+
+// checkOpen refuses an OPEN that asks for an exclusive lock, if its holder would have to be terminated
+// after a loss and the guard could not do that.
+func (g guardedFS) checkOpen(in *fuse.OpenIn) error {
+	if nodeid.IsControl(in.NodeId) {
+		return nil
+	}
+	if nodeid.IsAlias(in.NodeId) {
+		return g.checkAliasOpen(in)
+	}
+
+	// Only the guard can tell whether a write-only open is output. And the flags of a caller that is
+	// out of reach are unknown, so a new file may have been created with O_EXCL, as by `sed -i`.
+	ino := nodeid.Resource(in.NodeId)
+	isReadWrite := in.Flags&(syscall.O_ACCMODE|syscall.O_APPEND) == syscall.O_RDWR
+	isNew := g.fs.emptyFiles.createdSlot(ino).Load() == ino
+	if !isReadWrite || isNew || !g.fs.rules.openModes[syscall.O_RDWR].Writes() {
+		return nil
+	}
+	return g.fs.host.CheckReach(in.Pid, in.Uid, ino)
+}
+
+func (g guardedFS) checkAliasOpen(in *fuse.OpenIn) error {
+	if process.CheckReach(in.Pid) == nil {
+		return nil
+	}
+	a, ok := g.fs.aliases.Get(in.NodeId)
+	isExclusiveRequest := ok && a.Kind == alias.Lock && a.Mode.Writes() && !a.Held
+	isListening := a.Grace != 0 || a.FeedID != 0 || a.Task != 0 || a.Background
+	outlivesLoss := a.Flags&(ioc.Persistent|ioc.Adopt) != 0
+	if !isExclusiveRequest || isListening || outlivesLoss {
+		return nil
+	}
+	ino := nodeid.Resource(a.node)
+	if g.fs.host.View().Node(ino) == nil { // the open is going to create the file
+		ino = a.target.dir
+	}
+	return g.fs.host.CheckReach(in.Pid, in.Uid, ino)
 }
 
 // OpenFailed implements conn's observer of undelivered replies.
@@ -123,9 +179,13 @@ func (g guardedFS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 
 func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Status {
 	h := g.fs.guardedHandle(in.Fh)
-	switch {
-	case h == nil:
+	if h == nil {
 		return request()
+	}
+	if err := g.checkLockCall(h, in); err != nil {
+		return status(err, flockCall)
+	}
+	switch {
 	case in.LkFlags&fuse.LK_FLOCK == 0:
 		return g.setRange(h, in, request)
 	case in.Lk.Typ == syscall.F_UNLCK:
@@ -133,19 +193,32 @@ func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Statu
 	}
 
 	h.lock.SetRequester(in.Pid)
-	h.lock.ClearUse(fencetable.GuardsValue)
+	implicitUses := h.lock.ClearUse(fencetable.ImplicitUses) // first, because the lock may be lost before the reply
 	h.lock.SetUse(fencetable.Waiting)
 	defer h.lock.ClearUse(fencetable.Waiting)
 	if in.Pid == h.lock.Opener {
 		defer h.lock.NoteResumed()
 	}
-	return request()
+	st := request()
+	if st != fuse.OK {
+		h.lock.SetUse(implicitUses)
+	}
+	return st
+}
+
+// checkLockCall is like checkOpen, for flock(2) and fcntl(2).
+func (g guardedFS) checkLockCall(h *handle, in *fuse.LkIn) error {
+	if in.Lk.Typ != syscall.F_WRLCK || process.CheckReach(in.Pid) == nil || g.fs.host.HasHadListener(&h.lock) {
+		return nil
+	}
+	return g.fs.host.CheckReach(in.Pid, in.Uid, h.ino)
 }
 
 func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status) fuse.Status {
 	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End, PID: in.Lk.Pid}
 	if in.Lk.Typ == syscall.F_UNLCK {
 		g.fs.host.UnguardRange(h.ino, r) // first, because the unlock waits for a quorum
+		g.followRanges(h)
 		return request()
 	}
 	if st := request(); st != fuse.OK {
@@ -161,15 +234,32 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 	if err != nil {
 		g.fs.host.UnguardRange(h.ino, r) // lost before the guard could know of it
 	}
+	g.followRanges(h)
 	return status(err, rangeCall)
 }
 
-// Ioctl counts a program that uses the ioctls as one that watches its lock. The packages and libdlm
+// followRanges lets a program's fcntl(2) locks decide whether its plain open is a request. It is one
+// while an exclusive range is locked through it. A close does not end that, so a program that locks
+// and then detaches remains a holder.
+func (g guardedFS) followRanges(h *handle) {
+	switch {
+	case !h.lock.HasUse(fencetable.Plain):
+	case g.fs.host.HasExclusiveRange(h.ino, h.rangeOwnersWith()):
+		h.lock.ClearUse(fencetable.Unasked)
+	default:
+		h.lock.SetUse(fencetable.Unasked)
+	}
+}
+
+// Ioctl counts a program that uses the ioctls as a listener. The packages and libdlm
 // start to poll only when their caller asks about a loss.
 func (g guardedFS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if h := g.fs.guardedHandle(in.Fh); h != nil {
 		switch in.Cmd {
-		case ioc.CmdRequest, ioc.CmdConvert, ioc.CmdNotice:
+		case ioc.CmdRequest, ioc.CmdConvert:
+			h.lock.ClearUse(fencetable.ImplicitUses)
+			g.fs.host.AddListener(&h.lock, in.Pid)
+		case ioc.CmdNotice:
 			g.fs.host.AddListener(&h.lock, in.Pid)
 		case ioc.CmdLease:
 			g.noteLeaseReader(h, in.Pid, payload)
@@ -199,7 +289,7 @@ func (f *FS) NotePriorityPoll(fh uint64, thread uint32) {
 }
 
 // guardImportedHandles adds the descriptors to the fence table that a daemon without the default fence has
-// handed over. That daemon did not record who watches a lock, so only flock(2) users are terminated.
+// handed over. That daemon did not record who listens, so only flock(2) users are terminated.
 func (f *FS) guardImportedHandles() {
 	if !f.host.HasDefaultFence() {
 		return

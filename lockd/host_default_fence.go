@@ -5,6 +5,7 @@ package lockd
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -159,6 +160,50 @@ func (h *Host) UnguardRange(ino uint64, r Range) {
 	h.mu.Lock()
 	defer h.unlock()
 	h.holders.UnguardRange(holders.RangeOwner{Ino: ino, Owner: r.Owner}, r.Start, r.End)
+}
+
+// HasExclusiveRange reports whether GuardRange has recorded a range that one of the owners still has.
+func (h *Host) HasExclusiveRange(ino uint64, owners []uint64) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(owners, func(owner uint64) bool {
+		return h.holders.HasExclusiveRange(holders.RangeOwner{Ino: ino, Owner: owner})
+	})
+}
+
+// HasHadListener reports whether a process has said that it listens for the loss of l.
+func (h *Host) HasHadListener(l *Lock) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	file := l.records.File()
+	return file != nil && !file.Data.Listeners.IsEmpty()
+}
+
+// CheckReach returns ErrCannotFence, and logs the remedy, if the default fence applies to an exclusive
+// lock on ino but could not terminate the caller. It makes no system call if the daemon runs as root.
+func (h *Host) CheckReach(thread, uid uint32, ino uint64) error {
+	reason := h.explainReach(thread, ino)
+	if reason == nil {
+		return nil
+	}
+	x := h.holders.Describe(ino, queue.EX, uid)
+	x.PID = process.Tgid(thread)
+	h.mu.Lock()
+	defer h.unlock()
+	return h.holders.Refuse(&x, reason)
+}
+
+// explainReach is like CheckReach, but returns the bare reason and logs nothing.
+func (h *Host) explainReach(thread uint32, ino uint64) error {
+	reason := process.CheckReach(thread)
+	if reason == nil {
+		return nil
+	}
+	v := h.View()
+	if n := v.Node(ino); n == nil || !h.HasDefaultFence() || !v.HasDefaultFence(n, queue.EX) {
+		return nil
+	}
+	return fmt.Errorf("%w; or use lockfs run, or opt out with user.lockfs.fence=none on the file, or with --default-fence=false", reason)
 }
 
 // mustDelayGrant reports whether granting l in the given mode involves the guard.

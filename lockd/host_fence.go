@@ -95,7 +95,7 @@ func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal error) {
 	x := h.holders.Describe(ino, queue.EX, c.UID)
 	if x.Fence == state.NoFence {
-		return x.Fence, nil
+		return x.Fence, h.explainReach(c.PID, ino)
 	}
 	if c.PID != 0 {
 		x.PID = h.processes().Tgid(c.PID)

@@ -96,7 +96,7 @@ func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 
 func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.lost.Store(x.Lost)
-	h.holders.ImportEntry(&l.records, x.Records)
+	h.holders.ImportEntry(&l.records, ino, x.Records)
 	if x.Grace != 0 {
 		l.ensureRare().grace = x.Grace
 		l.rare.isLeader = x.IsLeader

@@ -18,11 +18,18 @@ func (l *Lock) SetUse(flags fencetable.Flags) {
 	}
 }
 
-// ClearUse clears flags of the descriptor's record.
-func (l *Lock) ClearUse(flags fencetable.Flags) {
+// ClearUse clears flags of the descriptor's record, and returns those of them that were set.
+func (l *Lock) ClearUse(flags fencetable.Flags) (cleared fencetable.Flags) {
 	if file := l.records.File(); file != nil {
-		file.Clear(flags)
+		return file.Clear(flags) & flags
 	}
+	return 0
+}
+
+// HasUse reports whether the descriptor's record has any of the given flags.
+func (l *Lock) HasUse(flags fencetable.Flags) bool {
+	file := l.records.File()
+	return file != nil && file.Flags().Has(flags)
 }
 
 // SetRequester records the thread that is calling flock(2). Its process has the descriptor.

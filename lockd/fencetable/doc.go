@@ -10,12 +10,13 @@
 // ones too, in order to tell a holder's descriptors from those of a waiter or a reader. A [Grant] is
 // a lock on a whole resource, or one owner's exclusive byte ranges.
 //
-// Only the daemon adds and removes records. Both sides change their flags, atomically:
+// Only the daemon adds and removes those, and only the guard a [Victim]. Both sides change the flags
+// of a Grant, atomically:
 //
 //	Held ──┬─ release ───────────────────────────────────► removed
 //	       ├─ the daemon takes the lock away ─► Lost, Due ──┐
 //	       └─ the lease runs out, or the daemon dies ───────┴─► Terminating ─► the guard is done
 //
 // A daemon and its guard are the same program. Only the next daemon after a restart may be another
-// version, and it ignores a fence table whose layout differs from its own.
+// version. It reads its own layout and the previous one, and ignores any other.
 package fencetable

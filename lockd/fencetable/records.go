@@ -37,7 +37,17 @@ const (
 	Urgent      // there is no time for a grace period
 	Supervised  // its holder gets its grace period before the record becomes Due
 	Terminating // the guard is terminating the holder
+
+	// More flags of a File:
+
+	Plain   // locked by a plain open, and not since by flock(2) or an ioctl
+	Unasked // the lock of that open is no request, although byte ranges are
+
+	isVictim
 )
+
+// ImplicitUses are the flags that a File loses when a program explicitly asks for its lock.
+const ImplicitUses = GuardsValue | Plain | Unasked
 
 // Has reports whether any of the given flags is set.
 func (f Flags) Has(flags Flags) bool { return f&flags != 0 }
@@ -57,10 +67,7 @@ type File struct {
 	Requester uint32 // the thread that last called flock(2), or 0
 	Group     uint32 // the opener's process group, or 0
 
-	// Watchers are the first and the latest process that have shown that they would notice a loss.
-	// A process that started after WatchedAt has only reused one of these PIDs.
-	Watchers  [2]uint32
-	WatchedAt time.Duration
+	Listeners Listeners
 
 	ResumedAt time.Duration // when the opener's open or flock(2) last returned
 
@@ -73,6 +80,7 @@ type File struct {
 // A Grant describes a lock that is held through a File.
 type Grant struct {
 	File   FileID
+	Ino    uint64 // identifies the resource after a rename; 0 if it is unknown
 	Name   uint64 // identifies the resource's name, because an ephemeral file changes its inode
 	Parent uint64 // the resource's directory
 	Token  uint64
@@ -87,6 +95,22 @@ type Grant struct {
 
 	Span Span // of the exclusive byte ranges, if it stands for those
 }
+
+// A Victim is a process that the guard has begun to terminate. It may have no descriptor, and soon no
+// parent, so a guard that replaces this one could not find it again.
+type Victim struct {
+	File FileID // of the Grant that it is terminated for
+	Process
+}
+
+// A Process identifies a process, even if its PID is reused.
+type Process struct {
+	PID    uint32
+	SeenAt time.Duration // a process that started later has only reused the PID
+}
+
+// Data is what a record can describe.
+type Data interface{ File | Grant | Victim }
 
 // A Span is the bytes from Start to End, inclusive.
 type Span struct{ Start, End uint64 }
@@ -122,8 +146,8 @@ var causeTexts = [...]string{
 
 func (c Cause) String() string { return causeTexts[c] }
 
-// A Record is a File or a Grant in shared memory. The daemon may change Data under its mutex.
-type Record[T File | Grant] struct {
+// A Record is a File, a Grant or a Victim in shared memory. The daemon may change Data under its mutex.
+type Record[T Data] struct {
 	// state has the flags in its low half. The high half counts the uses of the slot, so that the
 	// guard never mistakes a later record for the one that it has read.
 	state atomic.Uint64
@@ -145,13 +169,13 @@ func (r *Record[T]) IsBusy() bool { return r.Flags().Has(Due | Terminating) }
 func (r *Record[T]) Copy() Copy[T] { return Copy[T]{Flags: r.Flags(), Data: r.Data} }
 
 // A Copy is the contents of a record at one time.
-type Copy[T File | Grant] struct {
+type Copy[T Data] struct {
 	Flags Flags
 	Data  T
 }
 
 // A Seen is a copy of a record that also refers back to it.
-type Seen[T File | Grant] struct {
+type Seen[T Data] struct {
 	Copy[T]
 	record *Record[T]
 	use    uint32
@@ -174,8 +198,12 @@ func (s Seen[T]) Change(required, set, cleared Flags) bool {
 // Record returns the record itself. It may have been reused, unless its daemon has exited.
 func (s Seen[T]) Record() *Record[T] { return s.record }
 
-// SparesHolders reports whether a File's flags alone exempt its holders. A lock that comes with a
-// write guards only the value, and the writes fail once it is lost.
-func (f Flags) SparesHolders() bool {
-	return f.Has(IgnoresLoss) || (f.Has(GuardsValue) && f.Has(Written))
+// Spares reports whether a File's flags alone exempt the holders of a Grant with the given flags.
+//
+// A write-only open that has been written to is output. But if its opener has closed a descriptor, it
+// may have kept a copy as a lock, which only a search can tell.
+func (f Flags) Spares(grant Flags) bool {
+	isOutput := f.Has(GuardsValue) && f.Has(Written) && !f.Has(OpenerClosed)
+	isRequest := grant.Has(Ranges) || !(isOutput || f.Has(Unasked))
+	return f.Has(IgnoresLoss) || !isRequest
 }

@@ -13,8 +13,9 @@ const ClockTick = clockTick
 
 // Lineage says where a process comes from, and how it treats signals.
 type Lineage struct {
-	Parent  uint32
-	started uint64 // in clock ticks
+	Parent      uint32
+	HasTerminal bool
+	started     uint64 // in clock ticks
 
 	ignored, caught uint64
 }
@@ -29,7 +30,7 @@ func ReadLineage(pid uint32) (Lineage, error) {
 	if st.state == 'Z' && liveThread(pid) == pid {
 		return Lineage{}, ErrGone
 	}
-	return Lineage{Parent: st.ppid, started: st.start, ignored: st.ignored, caught: st.caught}, nil
+	return Lineage{Parent: st.ppid, HasTerminal: st.terminal != 0, started: st.start, ignored: st.ignored, caught: st.caught}, nil
 }
 
 // Started returns the earliest and the latest time since boot at which the process may have started.
@@ -104,4 +105,12 @@ func (r Reference) Access() (isReadable, isWritable bool) {
 		return false, false
 	}
 	return link.Mode&unix.S_IRUSR != 0, link.Mode&unix.S_IWUSR != 0
+}
+
+// IsClosedOnExec reports whether the descriptor has FD_CLOEXEC. It is false if it has been closed.
+func (r Reference) IsClosedOnExec() bool {
+	text, _ := ReadFileAt(unix.AT_FDCWD, processPath(liveThread(r.PID), "/fdinfo/"+strconv.FormatUint(uint64(r.FD), 10)))
+	field, _ := FindField(text, "flags:")
+	flags, _ := strconv.ParseUint(string(bytes.TrimSpace(field)), 8, 32)
+	return flags&unix.O_CLOEXEC != 0
 }

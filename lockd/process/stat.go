@@ -14,6 +14,7 @@ const clockTick = time.Second / 100
 type stat struct {
 	state           byte
 	ppid            uint32
+	terminal        uint64 // the controlling one, or 0
 	flags           uint64
 	start           uint64 // clock ticks since boot
 	pending         uint64 // bitmask of this thread's pending signals
@@ -25,6 +26,7 @@ type stat struct {
 const (
 	fieldState    = 3
 	fieldPPID     = 4
+	fieldTerminal = 7
 	fieldFlags    = 9
 	fieldStart    = 22
 	fieldPending  = 31
@@ -76,6 +78,8 @@ func (st *stat) parse(text []byte) error {
 		case fieldPPID:
 			n, _ := parseNumber(word)
 			st.ppid = uint32(n)
+		case fieldTerminal:
+			st.terminal, _ = parseNumber(word)
 		case fieldFlags:
 			st.flags, _ = parseNumber(word)
 		case fieldStart:

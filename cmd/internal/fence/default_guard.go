@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/fencetable"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 type grantRecord = fencetable.Record[fencetable.Grant]
@@ -33,10 +34,10 @@ type defaultGuard struct {
 var _ lockd.DefaultGuard = (*Client)(nil)
 
 // EnableDefaultFence creates the fence table, given the session TTL. It must be called before the client is
-// passed to a lock manager. If this daemon cannot see processes, the default fence stays off.
+// passed to a lock manager.
 func (c *Client) EnableDefaultFence(sessionTTL time.Duration) error {
 	if c.unsupportedErr == errOtherProc {
-		return nil
+		return fmt.Errorf("%w, or pass --default-fence=false", errOtherProc)
 	}
 	file, shared, err := createTable(c.config.DataDir)
 	if err != nil {
@@ -175,17 +176,14 @@ func (c *Client) DefaultStatus() (s DefaultStatus) {
 	if g == nil {
 		return s
 	}
-	uid := uint32(os.Geteuid())
-	unreachable := map[fencetable.FileID]bool{}
+	unreachable := map[fencetable.FileID]fencetable.Flags{}
 	for file := range fencetable.All[fencetable.File](g.table) {
-		isTold := file.Data.WatchedAt != 0 || file.Flags.SparesHolders()
-		isOfOtherUser := uid != 0 && file.Data.UID != uid
-		if !isTold && (file.Data.Opener == 0 || isOfOtherUser) {
-			unreachable[file.Data.ID] = true
+		if file.Data.Listeners.IsEmpty() && process.CheckReach(file.Data.Opener) != nil {
+			unreachable[file.Data.ID] = file.Flags
 		}
 	}
 	for grant := range fencetable.All[fencetable.Grant](g.table) {
-		if unreachable[grant.Data.File] {
+		if file, isUnreachable := unreachable[grant.Data.File]; isUnreachable && !file.Spares(grant.Flags) {
 			s.Unreachable++
 		}
 	}

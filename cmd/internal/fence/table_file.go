@@ -65,7 +65,7 @@ func (f *tableFile) retireOthers() {
 		if file == nil {
 			continue
 		}
-		if former, err := fencetable.Open(file); err == nil {
+		if former, err := fencetable.OpenFormer(file); err == nil {
 			former.IsRetired.Store(true)
 			former.Unmap()
 		}
@@ -127,7 +127,7 @@ func (g *defaultGuard) readFormerTable(path string) error {
 		return nil
 	}
 
-	former, err := fencetable.Open(file)
+	former, err := fencetable.OpenFormer(file)
 	if err != nil {
 		_ = os.Remove(path) // so that it is reported only once
 		return err

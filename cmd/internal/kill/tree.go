@@ -78,6 +78,23 @@ func (t *Tree) Close() {
 // t.Parents. A member that has been found once stays in the tree even if it is reparented.
 func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
 
+// A Member describes a process in a Tree.
+type Member struct {
+	PID, Parent int
+	Name        string // the command name, which may contain arbitrary bytes
+}
+
+// List returns the members that are alive and that the caller may signal, parents first.
+func (t *Tree) List() (members []Member) {
+	t.walk(func(p *Process) {
+		if p.liveness() == alive && p.signal(0) == nil {
+			status := p.status()
+			members = append(members, Member{PID: p.PID, Parent: status.number("PPid"), Name: status.text("Name")})
+		}
+	}, nil)
+	return members
+}
+
 // Signal sends a signal once to each process in the tree, parents first.
 func (t *Tree) Signal(sig unix.Signal) {
 	t.signalEach(func(p *Process) { _ = p.signal(sig) }) // Survivors reports failures

@@ -97,29 +97,16 @@ func (r *Registry) Disconnect(e *Entry) {
 // AddListener records that a process would notice the loss of the descriptor's lock.
 func (r *Registry) AddListener(e *Entry, pid uint32) {
 	r.host.AssertHeld()
-	file := e.File()
-	if file == nil {
-		return
-	}
-	file.Data.WatchedAt = r.host.Now()
-	if first := &file.Data.Watchers[0]; *first == 0 || *first == pid {
-		*first = pid
-	} else {
-		file.Data.Watchers[1] = pid
+	if file := e.File(); file != nil {
+		file.Data.Listeners.Add(pid, r.host.Now(), process.Exists)
 	}
 }
 
 // RemoveListener undoes AddListener.
 func (r *Registry) RemoveListener(e *Entry, pid uint32) {
 	r.host.AssertHeld()
-	file := e.File()
-	if file == nil {
-		return
-	}
-	for i, listener := range file.Data.Watchers {
-		if listener == pid {
-			file.Data.Watchers[i] = 0
-		}
+	if file := e.File(); file != nil {
+		file.Data.Listeners.Remove(pid)
 	}
 }
 
@@ -144,7 +131,7 @@ func (r *Registry) Guard(e *Entry, l HeldLock) {
 
 	r.dropGrant(e)
 	e.grant = addRecord(r, fencetable.Copy[fencetable.Grant]{Flags: fencetable.Held | l.Flags, Data: fencetable.Grant{
-		File: file.Data.ID, Name: nameOf(n), Parent: n.Parent, Token: l.Token, Since: l.Since, PID: l.PID, Mode: l.Mode,
+		File: file.Data.ID, Ino: n.Ino, Name: nameOf(n), Parent: n.Parent, Token: l.Token, Since: l.Since, PID: l.PID, Mode: l.Mode,
 		Span: l.Span,
 	}})
 }
@@ -193,18 +180,25 @@ func (r *Registry) LoseGrant(e *Entry, cause fencetable.Cause) (due *GrantRecord
 		return nil
 	}
 	grant, file := e.grant, e.File()
-	hasListener := file != nil && hasLiveListener(file)
-	isSupervised := hasListener && file.Flags().Has(fencetable.Promised) && !grant.Flags().Has(fencetable.Ranges)
-	if file == nil || file.Flags().SparesHolders() || file.Data.Opener == 0 || (hasListener && !isSupervised) {
+	if file == nil || file.Flags().Spares(grant.Flags()) || file.Data.Opener == 0 {
 		return r.EndGrant(e)
 	}
+	hasPromised := file.Flags().Has(fencetable.Promised) && !grant.Flags().Has(fencetable.Ranges)
+	if !hasPromised && isOpenerListening(file) {
+		return r.EndGrant(e)
+	}
+	isSupervised := hasPromised && mayHaveListener(file)
 
+	if n := r.host.View().Node(grant.Data.Ino); n != nil { // it may have been renamed
+		grant.Data.Name = nameOf(n)
+		grant.Data.Parent = n.Parent
+	}
 	leaseEnd, _ := r.table.Lease()
 	grant.Data.Cause = cause
 	grant.Data.LostAt = min(r.host.Now(), leaseEnd)
 	if r.table.IsAlone.Load() && !isSupervised {
 		grant.Set(fencetable.Lost)
-		r.stale.add(r.host.View(), grant, e)
+		r.stale.add(grant, e)
 		return nil
 	}
 
@@ -220,9 +214,17 @@ func (r *Registry) LoseGrant(e *Entry, cause fencetable.Cause) (due *GrantRecord
 	return grant
 }
 
-// hasLiveListener saves a call to the guard for most locks of the packages. It does not read /proc.
-func hasLiveListener(file *FileRecord) bool {
-	return process.Exists(file.Data.Watchers[0]) || process.Exists(file.Data.Watchers[1])
+// isOpenerListening saves a call to the guard for most locks of the packages. An opener that has closed
+// no descriptor has not exited, so its PID is still its own. Any other listener's start time must be
+// checked, which can block, and so is left to the guard.
+func isOpenerListening(file *FileRecord) bool {
+	isOpener := func(p fencetable.Process) bool { return p.PID == file.Data.Opener }
+	return !file.Flags().Has(fencetable.OpenerClosed) && file.Data.Listeners.Any(isOpener)
+}
+
+// mayHaveListener is also true if a listener's PID has been reused.
+func mayHaveListener(file *FileRecord) bool {
+	return file.Data.Listeners.Any(func(p fencetable.Process) bool { return process.Exists(p.PID) })
 }
 
 // supervisorSlack is how long after its grace period `lockfs run` may still be killing its command.
@@ -257,7 +259,7 @@ func (r *Registry) NoteView(v *state.View) {
 		return
 	}
 	for _, grant := range r.unindexed {
-		r.stale.add(v, grant, nil)
+		r.stale.add(grant, nil)
 	}
 	r.unindexed = nil
 

@@ -6,21 +6,45 @@ import "github.com/lockfs/lockfs/lockd/fencetable"
 
 // EntryHandover describes the records of one descriptor. The zero value means that it has none.
 type EntryHandover struct {
-	File *fencetable.Copy[fencetable.File]
+	File *FileHandover
 	Hold *fencetable.Copy[fencetable.Grant]
+}
+
+// FileHandover describes a descriptor's record.
+type FileHandover struct {
+	Flags fencetable.Flags
+	Data  fencetable.Layout2File
+
+	// Version 0.13 drops these fields. If their flags were in Flags, it would pass them on to the next
+	// daemon, although it does not clear them when a program calls flock(2).
+	NewFlags  fencetable.Flags
+	Listeners fencetable.Listeners
+}
+
+func exportFile(file fencetable.Copy[fencetable.File]) FileHandover {
+	const newFlags = fencetable.Plain | fencetable.Unasked
+	return FileHandover{Flags: file.Flags &^ newFlags, Data: file.Data.Layout2(), NewFlags: file.Flags & newFlags, Listeners: file.Data.Listeners}
+}
+
+func (x *FileHandover) file() fencetable.Copy[fencetable.File] {
+	file := fencetable.Copy[fencetable.File]{Flags: x.Flags | x.NewFlags, Data: x.Data.File()}
+	if !x.Listeners.IsEmpty() {
+		file.Data.Listeners = x.Listeners
+	}
+	return file
 }
 
 // TableHandover describes the records that belong to no descriptor.
 type TableHandover struct {
 	Writers      map[RangeOwner]fencetable.Copy[fencetable.Grant]
-	Disconnected []fencetable.Copy[fencetable.File]
+	Disconnected []FileHandover
 	Stale        []fencetable.Copy[fencetable.Grant]
 }
 
 // Export returns e's records, for ImportEntry in the new daemon.
 func (e *Entry) Export() (x EntryHandover) {
 	if file := e.File(); file != nil {
-		x.File = new(file.Copy())
+		x.File = new(exportFile(file.Copy()))
 	}
 	if e.grant != nil {
 		x.Hold = new(e.grant.Copy())
@@ -29,14 +53,14 @@ func (e *Entry) Export() (x EntryHandover) {
 }
 
 // ImportEntry restores a descriptor's records. ImportTable must have been called.
-func (r *Registry) ImportEntry(e *Entry, x EntryHandover) {
+func (r *Registry) ImportEntry(e *Entry, ino uint64, x EntryHandover) {
 	r.host.AssertHeld()
 	if r.table == nil || x.File == nil {
 		return
 	}
-	r.AddFile(e, *x.File)
+	r.AddFile(e, x.File.file())
 	if x.Hold != nil {
-		r.importGrant(e, *x.Hold)
+		r.importGrant(e, ino, *x.Hold)
 	}
 	for _, writer := range r.unlinkedWriters[x.File.Data.ID] {
 		writer.file.Store(e.File())
@@ -44,11 +68,12 @@ func (r *Registry) ImportEntry(e *Entry, x EntryHandover) {
 	delete(r.unlinkedWriters, x.File.Data.ID)
 }
 
-func (r *Registry) importGrant(e *Entry, grant fencetable.Copy[fencetable.Grant]) {
+func (r *Registry) importGrant(e *Entry, ino uint64, grant fencetable.Copy[fencetable.Grant]) {
+	grant.Data.Ino = ino                                    // version 0.13 does not record it
 	grant.Flags &^= fencetable.Due | fencetable.Terminating // the previous guard finishes what it has begun
 	e.grant = addRecord(r, grant)
 	if e.grant != nil && !e.IsGuarded() {
-		r.stale.add(r.host.View(), e.grant, e)
+		r.stale.add(e.grant, e)
 	}
 }
 
@@ -71,7 +96,7 @@ func (r *Registry) ExportTable() (x TableHandover) {
 	}
 	for file := range fencetable.All[fencetable.File](r.table) {
 		if file.Flags.Has(fencetable.Disconnected) {
-			x.Disconnected = append(x.Disconnected, file.Copy)
+			x.Disconnected = append(x.Disconnected, exportFile(file.Copy))
 		}
 	}
 	return x
@@ -85,16 +110,16 @@ func (r *Registry) ImportTable(x TableHandover) {
 	}
 	for key, grant := range x.Writers {
 		e := new(Entry)
-		r.importGrant(e, grant)
+		r.importGrant(e, key.Ino, grant)
 		r.writers[key] = e
 		r.unlinkedWriters[grant.Data.File] = append(r.unlinkedWriters[grant.Data.File], e)
 	}
 	for _, file := range x.Disconnected {
-		addRecord(r, file)
+		addRecord(r, file.file())
 	}
 	for _, grant := range x.Stale {
 		if record := addRecord(r, grant); record != nil {
-			r.stale.add(r.host.View(), record, nil)
+			r.stale.add(record, nil)
 		}
 	}
 	r.table.IsAlone.Store(r.host.View().HostCount() == 1)

@@ -38,6 +38,12 @@ func (r *Registry) HasGuardedRanges() bool {
 	return false
 }
 
+// HasExclusiveRange reports whether an owner has an exclusive range, or has lost one without unlocking it.
+func (r *Registry) HasExclusiveRange(key RangeOwner) bool {
+	r.host.AssertHeld()
+	return r.writers[key] != nil
+}
+
 // UnguardRange records that an owner is unlocking a range, or has made it a shared one.
 func (r *Registry) UnguardRange(key RangeOwner, start, end uint64) {
 	r.host.AssertHeld()
@@ -125,7 +131,7 @@ func (r *Registry) EvictRangeConflicts(n *state.Node, span fencetable.Span, next
 	r.host.AssertNotHeld()
 	r.host.Lock()
 	var conflicts []*staleGrant
-	for x := range r.stale.byPlace[place{nameOf(n), onRanges}] {
+	for _, x := range r.stale.findAt(n, true) {
 		if x.record.Data.Span.Overlaps(span) {
 			conflicts = append(conflicts, x)
 		}

@@ -5,6 +5,8 @@
 package holders
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/fencetable"
@@ -20,21 +22,19 @@ type staleGrant struct {
 	evicted chan struct{} // closed when the holder is dead; nil until it is being terminated
 }
 
-// A place is a name in the tree, and the way in which a lock applies to it.
+// A place is a name or an inode in the tree, or the byte ranges of one. A stale grant is indexed under
+// both, because a rename keeps the inode, and an ephemeral file keeps the name.
 type place struct {
-	name uint64
-	kind placeKind
+	name, ino uint64 // one of them is 0
+	isRanges  bool
 }
 
-type placeKind uint8
+func placesOf(name, ino uint64, isRanges bool) []place {
+	return []place{{name: name, isRanges: isRanges}, {ino: ino, isRanges: isRanges}}
+}
 
-const (
-	onResource placeKind = iota
-	belowDirectory
-	onRanges
-)
-
-// staleGrants indexes the stale grants, so that a request is checked in time proportional to its depth.
+// staleGrants indexes the stale grants, so that a request for a file is checked in time proportional
+// to its depth.
 type staleGrants struct {
 	byRecord map[*GrantRecord]*staleGrant
 	byPlace  map[place]map[*staleGrant]bool
@@ -50,17 +50,9 @@ func nameOf(n *state.Node) uint64 {
 	return hash
 }
 
-func (s *staleGrants) add(v *state.View, record *GrantRecord, owner *Entry) {
+func (s *staleGrants) add(record *GrantRecord, owner *Entry) {
 	x := &staleGrant{record: record, owner: owner}
-	if record.Flags().Has(fencetable.Ranges) {
-		x.places = []place{{record.Data.Name, onRanges}}
-	} else {
-		x.places = []place{{record.Data.Name, onResource}}
-		for dir := v.Node(record.Data.Parent); dir != nil; dir = v.Node(dir.Parent) {
-			x.places = append(x.places, place{nameOf(dir), belowDirectory})
-		}
-	}
-
+	x.places = placesOf(record.Data.Name, record.Data.Ino, record.Flags().Has(fencetable.Ranges))
 	s.byRecord[record] = x
 	for _, p := range x.places {
 		if s.byPlace[p] == nil {
@@ -89,6 +81,30 @@ func (s *staleGrants) detach(e *Entry) {
 	e.grant = nil
 }
 
+// findAt returns the stale grants on a node, or on its byte ranges. It may return one twice.
+func (s *staleGrants) findAt(n *state.Node, isRanges bool) (found []*staleGrant) {
+	for _, p := range placesOf(nameOf(n), n.Ino, isRanges) {
+		found = slices.AppendSeq(found, maps.Keys(s.byPlace[p]))
+	}
+	return found
+}
+
+// isBelow reports whether a grant's resource is below a directory, or was when its lock was lost.
+func isBelow(v *state.View, grant *fencetable.Grant, dir uint64) bool {
+	parents := []uint64{grant.Parent}
+	if n := v.Node(grant.Ino); n != nil {
+		parents = append(parents, n.Parent)
+	}
+	for _, parent := range parents {
+		for n := v.Node(parent); n != nil; n = v.Node(n.Parent) {
+			if n.Ino == dir {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // findConflicts returns the stale grants that a lock on ino would conflict with.
 func (s *staleGrants) findConflicts(v *state.View, ino uint64, mode queue.Mode) (found []*staleGrant) {
 	if len(s.byRecord) == 0 {
@@ -98,21 +114,27 @@ func (s *staleGrants) findConflicts(v *state.View, ino uint64, mode queue.Mode) 
 	if n == nil {
 		return nil
 	}
-	collect := func(p place, wanted queue.Mode) {
-		for x := range s.byPlace[p] {
-			held := x.record.Data.Mode
-			if p.kind == belowDirectory {
-				held = held.Intent()
-			}
-			if !queue.Compatible(held, wanted) {
+	collect := func(n *state.Node, wanted queue.Mode) {
+		for _, x := range s.findAt(n, false) {
+			if !queue.Compatible(x.record.Data.Mode, wanted) {
 				found = append(found, x)
 			}
 		}
 	}
-	collect(place{nameOf(n), onResource}, mode)
-	collect(place{nameOf(n), belowDirectory}, mode)
+	collect(n, mode)
 	for dir := v.Node(n.Parent); dir != nil; dir = v.Node(dir.Parent) {
-		collect(place{nameOf(dir), onResource}, mode.Intent())
+		collect(dir, mode.Intent())
+	}
+	if !n.Dir {
+		return found
+	}
+
+	// What is below a directory changes with every rename, so it has no index.
+	for record, x := range s.byRecord {
+		isConflict := !record.Flags().Has(fencetable.Ranges) && !queue.Compatible(record.Data.Mode.Intent(), mode)
+		if isConflict && isBelow(v, &record.Data, ino) {
+			found = append(found, x)
+		}
 	}
 	return found
 }
@@ -139,10 +161,7 @@ func (r *Registry) ApplyOptOut(ino uint64) {
 		return
 	}
 	for record, x := range r.stale.byRecord {
-		isCovered := record.Data.Name == nameOf(n)
-		for dir := v.Node(record.Data.Parent); dir != nil && !isCovered; dir = v.Node(dir.Parent) {
-			isCovered = dir.Ino == ino
-		}
+		isCovered := record.Data.Name == nameOf(n) || record.Data.Ino == ino || isBelow(v, &record.Data, ino)
 		if isCovered && x.evicted == nil {
 			r.stale.remove(x)
 			fencetable.Remove(r.table, record)

@@ -124,6 +124,7 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 		return
 	}
 	if t.IsByDefault() {
+		r.awaitNotice(t)
 		return
 	}
 
@@ -147,6 +148,18 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 			return
 		}
 		r.cfg.Logger.Error(notExitedMessage, "path", t.path, "why", why)
+	}
+}
+
+// awaitNotice gives a holder that the guard has spared the time that it has asked for with NoticeGrace.
+func (r *Registry) awaitNotice(t *Termination) {
+	if t.grace != NoticeGrace {
+		return
+	}
+	select {
+	case <-t.closed:
+	case <-r.cfg.Stopped:
+	case <-time.After(min(t.noticeTime, r.host.SessionTTL())):
 	}
 }
 

@@ -31,7 +31,8 @@ type defaultGuard struct {
 	hasDaemonExited bool
 	sweptAt         time.Duration // the last stage of a lease that has been acted on
 	sweeps          sync.WaitGroup
-	lookAgain       chan struct{} // a grant may be due without a wakeup from the daemon
+	formerVictims   map[fencetable.FileID][]fencetable.Seen[fencetable.Victim] // of the guard that this one has replaced
+	lookAgain       chan struct{}                                              // a grant may be due without a wakeup from the daemon
 
 	mu     sync.Mutex
 	active map[*fencetable.Record[fencetable.Grant]]bool // grants whose holders are being terminated
@@ -39,6 +40,11 @@ type defaultGuard struct {
 
 // run returns when the daemon has exited, and its holders have been dealt with.
 func (g *defaultGuard) run(timer *boottime.Timer) {
+	g.formerVictims = map[fencetable.FileID][]fencetable.Seen[fencetable.Victim]{}
+	for victim := range fencetable.All[fencetable.Victim](g.table) {
+		g.formerVictims[victim.Data.File] = append(g.formerVictims[victim.Data.File], victim)
+	}
+
 	wakeups := make(chan struct{}, 1)
 	go func() {
 		defer close(wakeups)
@@ -153,30 +159,48 @@ func (g *defaultGuard) startSweeps(due []fencetable.Seen[fencetable.Grant], leas
 
 	sweeps := map[sweepKind]*sweep{}
 	_, ttl := g.table.Lease()
-	for i, grant := range due {
-		if all[i].IsOpening && grant.Flags.Has(fencetable.Due) && boottime.Now() < grant.Data.LostAt+gracePeriod(ttl) {
+	for i, seen := range due {
+		grant := &dueGrant{Seen: seen, targets: all[i]}
+		isResumed := grant.Flags.Has(fencetable.Terminating) && grant.Change(fencetable.Terminating, 0, 0)
+		if isResumed {
+			grant.resume(g.formerVictims[grant.Data.File])
+		}
+		mayStillOpen := grant.targets.IsOpening && !isResumed && boottime.Now() < grant.Data.LostAt+gracePeriod(ttl)
+		if mayStillOpen && grant.Flags.Has(fencetable.Due) {
 			time.AfterFunc(openingPause, func() { signalOnce(g.lookAgain) })
 			continue
 		}
-		kind := sweepKind{isSupervised: all[i].IsSupervised, isUrgent: grant.Flags.Has(fencetable.Urgent)}
+		kind := grant.kind()
 		// `lockfs run` may act later than the guard would, and the lease may yet be renewed.
-		isEarly := kind.isSupervised && !grant.Flags.Has(fencetable.Due) && !g.hasDaemonExited && boottime.Now() < leaseEnd
-		// The flag keeps the lock in force, and fails if the holder has released it meanwhile.
-		if len(all[i].Holders) == 0 || isEarly || !grant.Change(fencetable.Held, fencetable.Terminating, 0) {
-			g.finish(grant, query.HasDaemonExited)
+		isEarly := kind.isSupervised && !isResumed && !grant.Flags.Has(fencetable.Due) && !g.hasDaemonExited && boottime.Now() < leaseEnd
+		// The flag keeps the lock in force, and cannot be set if the holder has released it meanwhile.
+		if len(grant.targets.Holders) == 0 || isEarly || !(isResumed || grant.Change(fencetable.Held, fencetable.Terminating, 0)) {
+			g.finish(seen, query.HasDaemonExited)
 			continue
 		}
 		if sweeps[kind] == nil {
 			sweeps[kind] = newSweep(g, kind, query)
 		}
-		sweeps[kind].add(grant, all[i])
-		g.setActive(grant, true)
+		sweeps[kind].add(grant)
+		g.setActive(seen, true)
 	}
 	g.wakeDaemon()
 
+	// The first search has all the grants that an earlier guard has left unfinished.
+	former := g.formerVictims
+	g.formerVictims = nil
+	var running sync.WaitGroup
 	for _, s := range sweeps {
-		g.sweeps.Go(func() { s.run(leaseEnd) })
+		running.Go(func() { s.run(leaseEnd) })
 	}
+	g.sweeps.Go(func() {
+		running.Wait()
+		for _, victims := range former {
+			for _, victim := range victims {
+				fencetable.Remove(g.table, victim.Record())
+			}
+		}
+	})
 }
 
 // finish records that the guard is done with a grant.

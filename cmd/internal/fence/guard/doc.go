@@ -14,7 +14,7 @@
 //
 // Where to find what:
 //
-//   - the default fence: default_guard.go, sweep.go
+//   - the default fence: default_guard.go, sweep.go, victims.go
 //   - how a standby runs it: standby_process.go
 //   - the messages: protocol.go; how a daemon reaches the guard: connect.go
 //   - the process and its connections: process.go, requests.go

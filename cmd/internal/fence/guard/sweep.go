@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -13,12 +14,7 @@ import (
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/fencetable"
-	"github.com/lockfs/lockfs/lockd/history"
-	"github.com/lockfs/lockfs/lockd/process"
 )
-
-// optOut is the part of each report that says how to avoid the termination.
-const optOut = "to opt out, set user.lockfs.fence=none on the file, or pass --default-fence=false to the daemon"
 
 // A sweep terminates the holders of the locks that the default guard found due at the same time.
 //
@@ -29,94 +25,120 @@ type sweep struct {
 	guard *defaultGuard
 	query search.Query // for the sweep's own grants
 
-	grants  []fencetable.Seen[fencetable.Grant]
-	reports []Holder // for each grant
-	tree    kill.Tree
-	roots   map[search.Holder]*kill.Process // nil for a process that had exited
-	since   map[*kill.Process]time.Duration // when each root got its first lock
+	grants  []*dueGrant
+	tree    *search.VictimTree
+	victims *victimList
 }
 
 // A sweepKind has what the grants of one sweep have in common.
 type sweepKind struct {
-	isSupervised bool // see search.Targets
-	isUrgent     bool
+	isSupervised, mayBeOutput bool // see search.Targets
+	isUrgent                  bool
+	signaledAt                time.Duration // when an earlier guard sent its first signal, or 0
+}
+
+// A dueGrant is a grant whose holders are to be terminated.
+type dueGrant struct {
+	fencetable.Seen[fencetable.Grant]
+	targets       search.Targets
+	formerVictims []fencetable.Seen[fencetable.Victim] // of an earlier guard; they are among the targets
+	isCounted     bool                                 // in the table's count of kills
+}
+
+// resume adds the processes that an earlier guard has begun to terminate.
+func (d *dueGrant) resume(victims []fencetable.Seen[fencetable.Victim]) {
+	d.formerVictims = victims
+	for _, victim := range victims {
+		d.targets.Holders = append(d.targets.Holders, search.HolderOf(victim.Data.Process))
+		d.isCounted = true
+	}
+}
+
+func (d *dueGrant) kind() sweepKind {
+	kind := sweepKind{isSupervised: d.targets.IsSupervised, mayBeOutput: d.targets.MayBeOutput, isUrgent: d.Flags.Has(fencetable.Urgent)}
+	for _, victim := range d.formerVictims {
+		kind.mayBeOutput = false
+		kind.isUrgent = kind.isUrgent || kind.isSupervised // its grace period came before any signal
+		if kind.signaledAt == 0 || victim.Data.SeenAt < kind.signaledAt {
+			kind.signaledAt = victim.Data.SeenAt
+		}
+	}
+	return kind
 }
 
 func newSweep(g *defaultGuard, kind sweepKind, query search.Query) *sweep {
 	query.Grants = nil
-	return &sweep{
-		sweepKind: kind, guard: g, query: query, tree: kill.Tree{SparesMonitors: true},
-		roots: map[search.Holder]*kill.Process{}, since: map[*kill.Process]time.Duration{},
-	}
+	return &sweep{sweepKind: kind, guard: g, query: query, tree: search.NewVictimTree(query.Spared), victims: newVictimList(g)}
 }
 
-func (s *sweep) add(grant fencetable.Seen[fencetable.Grant], t search.Targets) {
+func (s *sweep) add(grant *dueGrant) {
 	s.grants = append(s.grants, grant)
 	s.query.Grants = append(s.query.Grants, grant.Copy)
-	pid := t.Holders[0].PID
-	s.reports = append(s.reports, Holder{
-		Host: s.guard.host, Path: t.Path, PID: pid, Comm: process.Comm(pid), Mode: grant.Data.Mode, Token: grant.Data.Token, Parent: grant.Data.Parent,
-	})
-	s.addRoots(grant.Data, t)
 }
 
-// addRoots adds a grant's processes to the tree, and reports whether any of them is new.
-func (s *sweep) addRoots(grant fencetable.Grant, t search.Targets) (hasNew bool) {
-	for _, holder := range t.Holders {
-		root, isKnown := s.roots[holder]
-		if !isKnown {
-			root = holder.Open()
-			s.roots[holder] = root
-		}
-		if root != nil && !isKnown {
-			s.tree.Roots = append(s.tree.Roots, root)
-			s.since[root] = grant.Since
-			hasNew = true
-		}
-		if root != nil {
-			s.since[root] = min(s.since[root], grant.Since)
-		}
-	}
-	return hasNew
-}
-
-// spareDescendants excludes from the tree the descendants that the default fence leaves alone.
-func (s *sweep) spareDescendants() {
-	spared := search.FindSpared(s.since)
-	for _, pid := range s.query.Spared {
-		spared = append(spared, int(pid))
-	}
-	for _, grant := range s.grants {
-		spared = append(spared, int(grant.Data.Revoker), int(grant.Data.Successor))
-	}
-	slices.Sort(spared)
-	s.tree.Spared = slices.Compact(spared)
+// addHolders adds a grant's processes to the tree, and reports whether any of them is new.
+func (s *sweep) addHolders(grant *dueGrant, holders []search.Holder) (hasNew bool) {
+	s.victims.addHolders(grant, holders)
+	return s.tree.Add(grant.Data, holders)
 }
 
 // run terminates the holders, given the time by which they must be dead.
 func (s *sweep) run(leaseEnd time.Duration) {
 	_, ttl := s.guard.table.Lease()
-	began := boottime.Now()
-	s.spareDescendants()
-	if !s.isSupervised {
+	began := cmp.Or(s.signaledAt, boottime.Now())
+	if s.mayBeOutput {
+		s.awaitOutput(began + (s.killTime(began, leaseEnd, ttl)-began)/2)
+	}
+	if len(s.grants) == 0 {
+		return
+	}
+
+	for _, grant := range s.grants {
+		s.addHolders(grant, grant.targets.Holders)
+	}
+	s.tree.SpareDescendants()
+	if !s.isSupervised && s.signaledAt == 0 {
+		s.victims.name(s.tree.List(), s.grants)
 		s.tree.Signal(unix.SIGTERM)
 	}
-	hasSurvivedGrace := s.awaitExit(s.killTime(began, leaseEnd, ttl))
-	survivors := s.killAll(began + ttl)
+	s.awaitExit(s.killTime(began, leaseEnd, ttl))
+	s.logSurvivors(s.killAll(boottime.Now() + ttl))
 
-	if !s.isSupervised || hasSurvivedGrace {
-		s.report(survivors)
-	}
-	for _, grant := range s.grants {
-		s.guard.finish(grant, s.query.HasDaemonExited)
-		s.guard.setActive(grant, false)
+	s.victims.close()
+	s.finish(s.grants)
+	s.tree.Close()
+}
+
+// finish tells the daemon that the sweep is done with some grants.
+func (s *sweep) finish(grants []*dueGrant) {
+	for _, grant := range grants {
+		s.guard.finish(grant.Seen, s.query.HasDaemonExited)
+		s.guard.setActive(grant.Seen, false)
 	}
 	s.guard.wakeDaemon()
 	signalOnce(s.guard.lookAgain) // the grants may have become due in the meantime
+}
 
-	s.tree.Close()
-	for _, root := range s.tree.Roots {
-		root.Close()
+// awaitOutput gives the programs until the given time to write or close their files, which shows that
+// they were only writing a value. The sweep keeps the grants of those that do neither.
+func (s *sweep) awaitOutput(until time.Duration) {
+	for pause := 20 * time.Millisecond; len(s.grants) > 0 && boottime.Now() < until; pause *= 2 {
+		time.Sleep(min(pause, until-boottime.Now()))
+		grants, all := s.grants, s.query.Run()
+		s.grants = nil
+		s.query.Grants = nil
+		var spared []*dueGrant
+		for i, grant := range grants {
+			grant.targets = all[i]
+			if len(all[i].Holders) > 0 {
+				s.add(grant)
+			} else {
+				spared = append(spared, grant)
+			}
+		}
+		if len(spared) > 0 {
+			s.finish(spared)
+		}
 	}
 }
 
@@ -134,29 +156,30 @@ func (s *sweep) killTime(began, leaseEnd, ttl time.Duration) time.Duration {
 	return min(began+gracePeriod(ttl), leaseEnd-lead)
 }
 
-// awaitExit waits until all processes are dead, or until the given time. It reports whether any is left.
-func (s *sweep) awaitExit(killAt time.Duration) (hasSurvivors bool) {
+// awaitExit waits until all processes are dead, or until the given time.
+func (s *sweep) awaitExit(killAt time.Duration) {
 	for pause := time.Millisecond; len(killable(s.tree.Survivors())) > 0; pause = min(2*pause, 50*time.Millisecond) {
 		left := killAt - boottime.Now()
 		if left <= 0 {
-			return true
+			return
 		}
 		time.Sleep(min(pause, left))
 	}
-	return false
 }
 
 // killAll kills the tree, and then the heirs that have left it. It returns those that are still alive
 // at the given time.
 func (s *sweep) killAll(giveUpAt time.Duration) (survivors []kill.Survivor) {
 	for {
+		kill.Stop(&s.tree.Tree) // so that the list is complete, and making it delays nothing
+		s.victims.name(s.tree.List(), s.grants)
 		ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)
 		survivors = killable(s.tree.KillAndWait(ctx))
 		cancel()
 
 		hasNewHeirs := false
 		for i, t := range s.query.Run() {
-			if t.IsSupervised == s.isSupervised && s.addRoots(s.grants[i].Data, t) {
+			if t.IsSupervised == s.isSupervised && s.addHolders(s.grants[i], t.Holders) {
 				hasNewHeirs = true
 			}
 		}
@@ -165,7 +188,7 @@ func (s *sweep) killAll(giveUpAt time.Duration) (survivors []kill.Survivor) {
 			return survivors
 		}
 		if hasNewHeirs {
-			s.spareDescendants()
+			s.tree.SpareDescendants()
 		}
 	}
 }
@@ -175,31 +198,12 @@ func killable(all []kill.Survivor) []kill.Survivor {
 	return slices.DeleteFunc(all, func(s kill.Survivor) bool { return s.IsRefused })
 }
 
-// report adds each grant to the history, and logs each process once.
-func (s *sweep) report(survivors []kill.Survivor) {
-	g := s.guard
-	var lines []byte
-	isLogged := map[uint32]bool{}
-	for i, h := range s.reports {
-		why := s.grants[i].Data.Cause.String()
-		lines = append(lines, formatKill(&h, why+"; "+optOut)...)
-		if !isLogged[h.PID] {
-			isLogged[h.PID] = true
-			g.log.Warn("terminated a process that would have kept working without its lock; "+optOut, "path", h.Path, "pid", h.PID, "comm", h.Comm, "why", why)
-		}
-	}
-	g.table.Kills.Add(uint64(len(s.grants)))
-	g.disk.add(func() {
-		if err := history.AppendToDir(".", lines); err != nil {
-			g.log.Warn("cannot write a kill to the history", "err", err)
-		}
-	})
-
+func (s *sweep) logSurvivors(survivors []kill.Survivor) {
 	var names []string
 	for _, survivor := range survivors {
 		names = append(names, survivor.String())
 	}
 	if len(names) > 0 {
-		g.log.Error("the holder of a lost lock is not dead, and another process may get the lock", "path", s.reports[0].Path, "alive", strings.Join(names, ", "))
+		s.guard.log.Error("the holder of a lost lock is not dead, and another process may get the lock", "path", s.grants[0].targets.Path, "alive", strings.Join(names, ", "))
 	}
 }

@@ -12,5 +12,6 @@
 // of every close and waits for the reply, so the daemon can record the children of an exiting process
 // before they are reparented. That record needs no daemon later, unlike a question through ioctl(2).
 //
-// A search never waits long for a mount, so it works while the daemon is stopped or dead.
+// A search never waits long for a mount, so it works while the daemon is stopped or dead, and while
+// a process has a descriptor on a hung file system.
 package search

@@ -60,16 +60,19 @@ func (p *processes) mayHaveStartedBefore(pid uint32, t time.Duration) bool {
 
 var shellNames = []string{"ash", "bash", "csh", "dash", "fish", "ksh", "ksh93", "mksh", "sh", "tcsh", "yash", "zsh"}
 
-// isInteractiveShell recognizes such a shell by its signals: it survives SIGTERM, and ignores SIGTTOU
-// in order to control the terminal. Its jobs get the defaults back. A command substitution inherits
-// the ignored SIGTTOU, but has no process group of its own.
+// isInteractiveShell recognizes a shell that somebody types into. It has a terminal and no -c, survives
+// SIGTERM, and ignores SIGTTOU in order to control the terminal. Its jobs get the defaults back. A
+// command substitution inherits the ignored SIGTTOU, but has no process group of its own.
 func (p *processes) isInteractiveShell(pid uint32) bool {
 	l := p.lineageOf(pid)
-	if l == nil || !l.Ignores(unix.SIGTTOU) {
+	if l == nil || !l.HasTerminal || !l.Ignores(unix.SIGTTOU) {
 		return false
 	}
 	survivesTerm := l.Ignores(unix.SIGTERM) || l.Catches(unix.SIGTERM)
 	if !survivesTerm || !slices.Contains(shellNames, process.Comm(pid)) {
+		return false
+	}
+	if hasCommandOption(callUnlessStuck(p, pid, pid, func() string { return process.Cmdline(pid) })) {
 		return false
 	}
 	if group, _ := unix.Getpgid(int(pid)); group == int(pid) {
@@ -77,6 +80,21 @@ func (p *processes) isInteractiveShell(pid uint32) bool {
 	}
 	parent := p.lineageOf(l.Parent)
 	return parent == nil || !parent.Ignores(unix.SIGTTOU)
+}
+
+// hasCommandOption reports whether a shell's command line has -c, as in `bash -ic CMD`.
+func hasCommandOption(commandLine string) bool {
+	_, arguments, _ := strings.Cut(commandLine, " ") // a login shell's name starts with a dash
+	for word := range strings.FieldsSeq(arguments) {
+		switch {
+		case word == "--":
+			return false
+		case strings.HasPrefix(word, "--"):
+		case strings.HasPrefix(word, "-") && strings.Contains(word, "c"):
+			return true
+		}
+	}
+	return false
 }
 
 // stuckCheckInterval is how long a call may take before the search asks what it is waiting for.

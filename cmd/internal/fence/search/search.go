@@ -45,7 +45,7 @@ func (q *Query) Run() []Targets {
 	// The locks of the packages need no look at anybody's descriptors.
 	clear(inodes)
 	for _, h := range q.Grants {
-		if file, isOpen := s.files[h.Data.File]; isOpen && !s.isExempt(file) {
+		if file, isOpen := s.files[h.Data.File]; isOpen && !s.isExempt(h, file) {
 			inodes[inodeOf(h.Data.File)] = s.isDisconnected(file)
 		}
 	}
@@ -66,7 +66,7 @@ func (q *Query) Run() []Targets {
 	for i, h := range q.Grants {
 		file, isOpen := s.files[h.Data.File]
 		switch d := descriptions[h.Data.File]; {
-		case !isOpen || s.isExempt(file):
+		case !isOpen || s.isExempt(h, file):
 		case d != nil:
 			all[i] = s.findTargets(h, file, d)
 		default:
@@ -99,13 +99,13 @@ func (s *search) isDisconnected(file fencetable.Copy[fencetable.File]) bool {
 }
 
 // isExempt reports whether nobody is terminated for the file's lock, whoever has it open.
-func (s *search) isExempt(file fencetable.Copy[fencetable.File]) bool {
+func (s *search) isExempt(grant fencetable.Copy[fencetable.Grant], file fencetable.Copy[fencetable.File]) bool {
 	isOnlyTold := s.hasListener(file.Data) && !file.Flags.Has(fencetable.Promised)
-	return file.Flags.SparesHolders() || isOnlyTold
+	return file.Flags.Spares(grant.Flags) || isOnlyTold
 }
 
 func (s *search) hasListener(file fencetable.File) bool {
-	return slices.ContainsFunc(file.Watchers[:], func(pid uint32) bool { return s.mayHaveStartedBefore(pid, file.WatchedAt) })
+	return file.Listeners.Any(func(p fencetable.Process) bool { return s.mayHaveStartedBefore(p.PID, p.SeenAt) })
 }
 
 // readReferences finds the descriptors of the given inodes. It skips the processes that are too old
@@ -123,11 +123,9 @@ func (s *search) readReferences(inodes map[process.File]bool) {
 	}
 
 	s.references = map[process.File][]process.Reference{}
-	for _, pid := range process.List() {
-		if !known[pid] && !s.mayHaveStartedAfter(pid, firstOpen) {
-			continue
-		}
-		for inode, references := range process.ReadReferences(pid) {
+	pids := slices.DeleteFunc(process.List(), func(pid uint32) bool { return !known[pid] && !s.mayHaveStartedAfter(pid, firstOpen) })
+	for _, ofProcess := range process.ReadReferencesWithin(pids, maxCallTime) {
+		for inode, references := range ofProcess {
 			needsDeadMount, isWanted := inodes[inode]
 			if isWanted && (!needsDeadMount || s.deadMounts.has(inode.Dev, references[0])) {
 				s.references[inode] = append(s.references[inode], references...)
@@ -205,8 +203,8 @@ func InUse(files []fencetable.FileID) map[fencetable.FileID]bool {
 	if len(files) == 0 {
 		return found
 	}
-	for _, pid := range process.List() {
-		for inode, references := range process.ReadReferences(pid) {
+	for _, ofProcess := range process.ReadReferencesWithin(process.List(), maxCallTime) {
+		for inode, references := range ofProcess {
 			if len(byInode[inode]) > 0 && dead.has(inode.Dev, references[0]) {
 				for _, id := range byInode[inode] {
 					found[id] = true

@@ -29,6 +29,10 @@ type Targets struct {
 	// IsOpening is set if there are no holders yet, because the open may not have returned.
 	IsOpening bool
 
+	// MayBeOutput is set for a write-only open that has been neither written to nor copied. Its value
+	// may still be in the program's buffer.
+	MayBeOutput bool
+
 	Path string // of the lock, from the root of the tree
 }
 
@@ -36,6 +40,11 @@ type Targets struct {
 type Holder struct {
 	PID       uint32
 	startedBy time.Duration
+}
+
+// HolderOf returns a Holder for a process that has been recorded in the fence table.
+func HolderOf(p fencetable.Process) Holder {
+	return Holder{PID: p.PID, startedBy: p.SeenAt + process.ClockTick}
 }
 
 // Open returns a handle to the process, or nil if it has exited. The caller must close it.
@@ -52,13 +61,15 @@ func (h Holder) Open() *kill.Process {
 }
 
 func (s *search) findTargets(grant fencetable.Copy[fencetable.Grant], file fencetable.Copy[fencetable.File], d *description) Targets {
-	isOutput := slices.ContainsFunc(d.references, func(r process.Reference) bool { return r.FD == 1 || r.FD == 2 })
-	if file.Flags.Has(fencetable.GuardsValue) && isOutput {
+	mayBeOutput := file.Flags.Has(fencetable.GuardsValue) && !grant.Flags.Has(fencetable.Ranges)
+	isCopied := mayBeOutput && isCopiedByOpener(file, d)
+	isWritten := file.Flags.Has(fencetable.Written) && !isCopied
+	if mayBeOutput && (isWritten || slices.ContainsFunc(d.references, isStandardOutput)) {
 		return Targets{}
 	}
 
 	pids := d.pids()
-	t := Targets{IsSupervised: s.hasListener(file.Data)}
+	t := Targets{IsSupervised: s.hasListener(file.Data), MayBeOutput: mayBeOutput && !isCopied}
 	switch {
 	case t.IsSupervised:
 		pids = slices.DeleteFunc(pids, func(pid uint32) bool { return !kill.IsMonitor(int(pid)) })
@@ -78,9 +89,24 @@ func (s *search) findTargets(grant fencetable.Copy[fencetable.Grant], file fence
 	slices.SortStableFunc(t.Holders, func(a, b Holder) int { return int((a.startedBy - b.startedBy) / time.Millisecond) })
 	if len(t.Holders) > 0 {
 		i := slices.IndexFunc(d.references, func(r process.Reference) bool { return r.PID == t.Holders[0].PID })
-		t.Path = s.mounts.pathOf(d.references[i], file)
+		t.Path = s.pathOf(d.references[i], file)
 	}
 	return t
+}
+
+func isStandardOutput(r process.Reference) bool { return r.FD == 1 || r.FD == 2 }
+
+// isCopiedByOpener reports whether the opener has closed one descriptor and kept another, as a shell
+// does for `exec 9>FILE`.
+func isCopiedByOpener(file fencetable.Copy[fencetable.File], d *description) bool {
+	isKept := func(r process.Reference) bool { return r.PID == file.Data.Opener && !isSavedOutput(r) }
+	return file.Flags.Has(fencetable.OpenerClosed) && slices.ContainsFunc(d.references, isKept)
+}
+
+// isSavedOutput recognizes where a shell keeps its standard output during `cmd >/dev/null`.
+func isSavedOutput(r process.Reference) bool {
+	const firstOfShell = 10
+	return r.FD >= firstOfShell && r.IsClosedOnExec()
 }
 
 func maySignal(pid uint32) bool { return !errors.Is(unix.Kill(int(pid), 0), unix.EPERM) }
@@ -99,48 +125,21 @@ func (s *search) dropSpared(pids []uint32, grant fencetable.Grant) []uint32 {
 	return slices.DeleteFunc(others, func(pid uint32) bool { return !s.mayHaveStartedBefore(pid, grant.LostAt) })
 }
 
-// FindSpared returns the descendants of the given holders that must not be terminated with them. Each
-// holder comes with the time at which its lock was granted. A child that is older, and is not a holder
-// itself, is not working under the lock.
-func FindSpared(holders map[*kill.Process]time.Duration) (spared []int) {
-	p := newProcesses()
-	isHolder := map[int]bool{}
-	var tree kill.Tree
-	defer tree.Close()
-	for holder := range holders {
-		isHolder[holder.PID] = true
-		tree.Roots = append(tree.Roots, holder)
-	}
-
-	for holder, since := range holders {
-		for _, child := range holder.Children() {
-			isOlder := p.lineageOf(uint32(child)) != nil && !p.mayHaveStartedAfter(uint32(child), since)
-			if isOlder && !isHolder[child] {
-				spared = append(spared, child)
-			}
-		}
-	}
-	for _, pid := range tree.Members() {
-		if !isHolder[pid] && p.isInteractiveShell(uint32(pid)) {
-			spared = append(spared, pid)
-		}
-	}
-	return spared
-}
-
 // mountTables caches the mounts of each process.
 type mountTables map[uint32][]mountinfo.Mount
 
 // pathOf returns the path in the tree of the resource that a descriptor locks.
-func (m mountTables) pathOf(r process.Reference, file fencetable.Copy[fencetable.File]) string {
-	if m[r.PID] == nil {
-		text, _ := os.ReadFile(procPath(r.PID, "mountinfo")) // empty if the process has exited
-		m[r.PID] = mountinfo.Parse(string(text))
+func (s *search) pathOf(r process.Reference, file fencetable.Copy[fencetable.File]) string {
+	if s.mounts[r.PID] == nil {
+		s.mounts[r.PID] = callUnlessStuck(s.processes, r.PID, r.PID, func() []mountinfo.Mount {
+			text, _ := os.ReadFile(procPath(r.PID, "mountinfo")) // empty if the process has exited
+			return mountinfo.Parse(string(text))
+		})
 	}
 	// The link of a descriptor on a detached mount is relative to that mount already.
 	name, _ := os.Readlink(r.Path())
 	name = strings.TrimSuffix(name, " (deleted)")
-	for _, mount := range slices.Backward(m[r.PID]) {
+	for _, mount := range slices.Backward(s.mounts[r.PID]) {
 		below, isBelow := strings.CutPrefix(name, mount.Point+"/")
 		if isBelow && mount.Dev == file.Data.ID.Dev {
 			name = path.Join(mount.Root, below)
