@@ -38,6 +38,8 @@ type Host interface {
 	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
 	// held it.
 	RevokeLocal(r lockd.Revocation) (held bool)
+	// LocalVictims lists the processes that this host would terminate for the locks on a resource.
+	LocalVictims(ino uint64) lockd.Victims
 	// ReadHistory returns the part of this host's lock history that matches q.
 	ReadHistory(q history.Query) (history.Result, error)
 }

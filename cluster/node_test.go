@@ -31,6 +31,7 @@ func (noLocks) SetQuarantined(bool)                                    {}
 func (noLocks) ReleaseCachedLocks()                                    {}
 func (noLocks) HoldsLock(context.Context, lockd.LockRef) (bool, error) { return false, nil }
 func (noLocks) RevokeLocal(lockd.Revocation) bool                      { return false }
+func (noLocks) LocalVictims(uint64) lockd.Victims                      { return lockd.Victims{} }
 func (noLocks) ReadHistory(history.Query) (history.Result, error)      { return history.Result{}, nil }
 
 func (noLocks) LocalWriters(_ context.Context, q lockd.WritersQuery) ([]lockd.Writer, error) {

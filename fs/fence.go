@@ -4,10 +4,13 @@ package fs
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -25,6 +28,48 @@ func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 		return []byte(fence.String() + " refused: " + refusal.Error())
 	}
 	return []byte(fence.String())
+}
+
+// maxVictimsText keeps user.lockfs.victims within the 64 KiB that an attribute may have.
+const maxVictimsText = 48 << 10
+
+// describeVictims returns the value of user.lockfs.victims. It has a line for each host that was asked,
+// followed by one for each process that this host would terminate:
+//
+//	host name=host2 time=2027-01-31T03:00:00.000000Z terminating=1 omitted=7
+//	process pid=4711 comm=backup lost=1
+//
+// The line of a host that does not tell has only its name.
+func (f *FS) describeVictims(c *lockd.Call, n *state.Node) string {
+	var text []byte
+	for _, a := range f.host.FindVictims(c, n.Ino) {
+		var processes []byte
+		omitted := 0
+		for _, p := range a.Processes {
+			if len(text)+len(processes) > maxVictimsText {
+				omitted++
+				continue
+			}
+			processes = notice.AppendEscaped(fmt.Appendf(processes, "process pid=%d comm=", p.PID), p.Comm)
+			if p.IsLost {
+				processes = append(processes, " lost=1"...)
+			}
+			processes = append(processes, '\n')
+		}
+
+		text = notice.AppendEscaped(append(text, "host name="...), a.Host)
+		if a.Err == nil {
+			text = history.AppendTime(append(text, " time="...), a.Time)
+		}
+		if a.IsTerminating {
+			text = append(text, " terminating=1"...)
+		}
+		if omitted > 0 {
+			text = fmt.Appendf(text, " omitted=%d", omitted)
+		}
+		text = append(append(text, '\n'), processes...)
+	}
+	return string(text)
 }
 
 // changeFence sets or removes a fence. A file can appear busy because another mount has not yet

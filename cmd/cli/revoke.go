@@ -24,12 +24,13 @@ func revokeCommand() *cobra.Command {
 		Short: "take a lock away from its holder",
 		Long: `revoke takes the lock on PATH away from its holder, on any host, so that the next request can be
 granted. A holder that cannot notice this, such as flock(1) or a script, is terminated first (see
-lockfs help fencing). Any other holder learns that its lock is lost: lockfs run terminates its
-command, and reads and writes on the descriptor fail with EIO. Uncommitted writes are discarded, and
-the value is marked invalid if the holder could write it. revoke also removes persistent and orphan
-locks. On a directory, it revokes only the directory's own lock; the last example shows how to
-revoke every lock below it. Only root, the daemon's user and the owner of PATH can revoke a lock,
-and only root can revoke another user's fenced lock.
+lockfs help fencing). revoke names those processes, and lockfs why shows them beforehand. Any other
+holder learns that its lock is lost: lockfs run terminates its command, and reads and writes on the
+descriptor fail with EIO. Uncommitted writes are discarded, and the value is marked invalid if the
+holder could write it. revoke also removes persistent and orphan locks. On a directory, it revokes
+only the directory's own lock; the last example shows how to revoke every lock below it. Only root,
+the daemon's user and the owner of PATH can revoke a lock, and only root can revoke another user's
+fenced lock.
 
 If several processes hold the lock, specify HOLDER: either HOST:PID as shown by lockfs ls, or HOST
 for all holders on that host. Holders of NL count only if nobody has a stronger mode.
@@ -68,7 +69,10 @@ the command is dead: it frees the lock even without a response.`,
 		}
 		if len(chosen) == 0 {
 			printUnlocked(cmd.OutOrStdout(), r)
+			return nil
 		}
+		expected := r.findVictims()
+		defer r.reportTerminations(cmd.ErrOrStderr(), expected)
 		return r.revokeLocks(cmd, chosen, newHeirFinder(held, chosen), *force)
 	}
 	return cmd

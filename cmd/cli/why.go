@@ -31,7 +31,8 @@ to, and tells you if that host is no longer in the cluster.
 
 why also shows what a holder is waiting for, on any host. That includes the command of lockfs run or
 flock(1), and its children. On the holder's own host, why tells you if the holder or one of its
-descendants is stopped, as by Ctrl-Z, SIGSTOP or a debugger.
+descendants is stopped, as by Ctrl-Z, SIGSTOP or a debugger. On any host, it names the processes
+that would be terminated if the lock on PATH were lost; see lockfs help fencing.
 
 A chain leaves out requests that are unlikely to keep a process from releasing its lock, such as a
 standby's campaign: those that it made before it got the lock and, for a process on this host, those
@@ -62,6 +63,7 @@ hosts than the holder's can tell that only for a PW or EX lock on the file PATH.
 			for i := range r.Held {
 				r.mount.ProbeLoss(&r.Held[i])
 			}
+			r.Victims = about.findVictims()
 		}
 
 		isFree := r.isFree()
@@ -106,6 +108,8 @@ type lockReport struct {
 	// are set only for --json; the text also covers the holders that its chains lead to.
 	HolderWaits    []control.Lock  `json:"holder-waits,omitempty"`
 	StoppedHolders []stoppedHolder `json:"stopped-holders,omitempty"`
+	// Victims would be terminated if the resource's own locks were lost.
+	Victims []control.HostVictims `json:"victims,omitempty"`
 
 	mount       control.Mount
 	waits       waitIndex // every waiting request in the tree
@@ -205,6 +209,7 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 	for _, holder := range r.findStoppedHolders(chains.inTheWay.locks) {
 		holder.print(b)
 	}
+	printVictims(b, r.Victims)
 
 	if r.SilentHost != "" {
 		fmt.Fprintf(b, "the host %s does not answer; requests behind it wait until its session expires\n", output.Printable(r.SilentHost))

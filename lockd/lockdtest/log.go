@@ -383,6 +383,15 @@ func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) 
 	return h.RevokeLocal(r), nil
 }
 
+// FindVictims implements lockd.Log.
+func (m *Member) FindVictims(_ context.Context, host string, ino uint64) (lockd.Victims, error) {
+	h, err := m.reachableHost(host)
+	if err != nil {
+		return lockd.Victims{}, err
+	}
+	return h.LocalVictims(ino), nil
+}
+
 // History implements lockd.Log.
 func (m *Member) History(_ context.Context, host string, q history.Query) (history.Result, error) {
 	h, err := m.reachableHost(host)

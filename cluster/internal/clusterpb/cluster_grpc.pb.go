@@ -35,6 +35,7 @@ const (
 	Cluster_FindWriter_FullMethodName  = "/lockfs.cluster.v1.Cluster/FindWriter"
 	Cluster_FindWriters_FullMethodName = "/lockfs.cluster.v1.Cluster/FindWriters"
 	Cluster_RevokeLock_FullMethodName  = "/lockfs.cluster.v1.Cluster/RevokeLock"
+	Cluster_FindVictims_FullMethodName = "/lockfs.cluster.v1.Cluster/FindVictims"
 	Cluster_History_FullMethodName     = "/lockfs.cluster.v1.Cluster/History"
 	Cluster_Upgrade_FullMethodName     = "/lockfs.cluster.v1.Cluster/Upgrade"
 	Cluster_Status_FullMethodName      = "/lockfs.cluster.v1.Cluster/Status"
@@ -87,6 +88,9 @@ type ClusterClient interface {
 	FindWriters(ctx context.Context, in *FindWritersRequest, opts ...grpc.CallOption) (*FindWritersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error)
+	// FindVictims lists the processes that the called host would terminate if the locks on a resource
+	// were lost.
+	FindVictims(ctx context.Context, in *FindVictimsRequest, opts ...grpc.CallOption) (*FindVictimsAnswer, error)
 	// History returns the lock history of the called host.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryAnswer, error)
 	// Upgrade asks the leader to raise the format level immediately, provided that every member
@@ -248,6 +252,16 @@ func (c *clusterClient) RevokeLock(ctx context.Context, in *RevokeLockRequest, o
 	return out, nil
 }
 
+func (c *clusterClient) FindVictims(ctx context.Context, in *FindVictimsRequest, opts ...grpc.CallOption) (*FindVictimsAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindVictimsAnswer)
+	err := c.cc.Invoke(ctx, Cluster_FindVictims_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryAnswer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HistoryAnswer)
@@ -352,6 +366,9 @@ type ClusterServer interface {
 	FindWriters(context.Context, *FindWritersRequest) (*FindWritersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error)
+	// FindVictims lists the processes that the called host would terminate if the locks on a resource
+	// were lost.
+	FindVictims(context.Context, *FindVictimsRequest) (*FindVictimsAnswer, error)
 	// History returns the lock history of the called host.
 	History(context.Context, *HistoryRequest) (*HistoryAnswer, error)
 	// Upgrade asks the leader to raise the format level immediately, provided that every member
@@ -413,6 +430,9 @@ func (UnimplementedClusterServer) FindWriters(context.Context, *FindWritersReque
 }
 func (UnimplementedClusterServer) RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeLock not implemented")
+}
+func (UnimplementedClusterServer) FindVictims(context.Context, *FindVictimsRequest) (*FindVictimsAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindVictims not implemented")
 }
 func (UnimplementedClusterServer) History(context.Context, *HistoryRequest) (*HistoryAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
@@ -640,6 +660,24 @@ func _Cluster_RevokeLock_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_FindVictims_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindVictimsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).FindVictims(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_FindVictims_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).FindVictims(ctx, req.(*FindVictimsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_History_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(HistoryRequest)
 	if err := dec(in); err != nil {
@@ -790,6 +828,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RevokeLock",
 			Handler:    _Cluster_RevokeLock_Handler,
+		},
+		{
+			MethodName: "FindVictims",
+			Handler:    _Cluster_FindVictims_Handler,
 		},
 		{
 			MethodName: "History",

@@ -94,7 +94,7 @@ func describeSilentHolder(path string) string {
 
 // computedAttribute returns the extended attribute user.lockfs.NAME, or "" if it cannot be read.
 func computedAttribute(path, name string) string {
-	value := make([]byte, 8192)
+	value := make([]byte, 64<<10)
 	n, _ := unix.Getxattr(path, state.XattrPrefix+name, value)
 	return string(value[:max(n, 0)])
 }

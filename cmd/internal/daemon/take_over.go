@@ -362,6 +362,14 @@ func (l *pendingLog) FindWriters(ctx context.Context, host string, q lockd.Write
 	return nil, errNotOpen
 }
 
+// FindVictims implements lockd.Log.
+func (l *pendingLog) FindVictims(ctx context.Context, host string, ino uint64) (lockd.Victims, error) {
+	if n := l.node.Load(); n != nil {
+		return n.FindVictims(ctx, host, ino)
+	}
+	return lockd.Victims{}, errNotOpen
+}
+
 // History implements lockd.Log.
 func (l *pendingLog) History(ctx context.Context, host string, q history.Query) (history.Result, error) {
 	if n := l.node.Load(); n != nil {

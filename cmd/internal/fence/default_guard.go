@@ -25,6 +25,8 @@ type defaultGuard struct {
 	file   *tableFile
 	table  *fencetable.Table
 
+	searching sync.Mutex // any user can ask for a search, so only one runs at a time
+
 	mu      sync.Mutex
 	link    int // the socket to the guard process, or -1
 	pid     int // of the guard process, or 0

@@ -23,6 +23,33 @@ type DefaultGuard interface {
 	// AwaitIdle tells the guard to look at the fence table, and returns a channel that is closed once
 	// the record is not busy. It does not block.
 	AwaitIdle(*GrantRecord) <-chan struct{}
+
+	// FindVictims searches for the processes that the guard would terminate if the locks on a resource
+	// were lost. It blocks, and leaves the Time unset.
+	FindVictims(ino uint64) Victims
+}
+
+// Victims are the processes that one host would terminate if the locks on a resource were lost.
+type Victims struct {
+	Processes     []Victim
+	IsTerminating bool      // the guard is at work on such a lock, and the history may not name all yet
+	Time          time.Time // when the search began, on that host's clock
+}
+
+// A Victim is a process that the default fence would terminate.
+type Victim struct {
+	PID    uint32
+	Comm   string
+	IsLost bool // it has lost its lock already
+}
+
+// FindVictims is DefaultGuard.FindVictims. The caller must not hold the mutex.
+func (r *Registry) FindVictims(ino uint64) Victims {
+	r.host.AssertNotHeld()
+	if r.defaultGuard == nil {
+		return Victims{}
+	}
+	return r.defaultGuard.FindVictims(ino)
 }
 
 type (

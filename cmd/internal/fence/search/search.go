@@ -15,6 +15,8 @@ type Query struct {
 	Grants []fencetable.Copy[fencetable.Grant]
 	// HasDaemonExited means that all files in the fence table are disconnected.
 	HasDaemonExited bool
+	// SkipsEndedMounts means that the grants of disconnected files get no targets.
+	SkipsEndedMounts bool
 	// Spared lists the daemon and its guard.
 	Spared []uint32
 
@@ -101,7 +103,8 @@ func (s *search) isDisconnected(file fencetable.Copy[fencetable.File]) bool {
 // isExempt reports whether nobody is terminated for the file's lock, whoever has it open.
 func (s *search) isExempt(grant fencetable.Copy[fencetable.Grant], file fencetable.Copy[fencetable.File]) bool {
 	isOnlyTold := s.hasListener(file.Data) && !file.Flags.Has(fencetable.Promised)
-	return file.Flags.Spares(grant.Flags) || isOnlyTold
+	isSkipped := s.SkipsEndedMounts && s.isDisconnected(file)
+	return file.Flags.Spares(grant.Flags) || isOnlyTold || isSkipped
 }
 
 func (s *search) hasListener(file fencetable.File) bool {
