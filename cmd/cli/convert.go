@@ -36,9 +36,15 @@ Converting from PW or EX to another mode commits the value that you have written
 			if !ok {
 				return exit.Usagef("convert", "%q is not a mode; expected nl, cr, cw, pr, pw or ex", args[1])
 			}
-			fd, _, err := control.Descriptor("convert", args[0])
+			fd, info, err := control.Descriptor("convert", args[0])
 			if err != nil {
 				return err
+			}
+
+			if mode.Writes() && !queue.Mode(info.Mode).Covers(mode) {
+				if err := control.CheckFenceReach("convert", exit.FD(fd), fmt.Sprint("/proc/self/fd/", fd)); err != nil {
+					return err
+				}
 			}
 
 			r := ioc.Request{Mode: uint32(mode), Flags: flags.Bits(), Wait: w.Limit}

@@ -75,12 +75,12 @@ func explainNoLocks(e *exit.Error, status control.Fields, path string) {
 	} else if status.Get("state") == "draining" {
 		e.What = "no lock granted: the daemon is shutting down"
 		e.Do = "try again when it has restarted, or on another host"
-	} else if reason := control.FenceRefusal(path); reason != "" {
-		e.What = "no lock granted: " + reason
-		e.Do = "see lockfs help fencing"
 	} else if limit := describeReachedLimit(status, uint32(os.Geteuid())); limit != "" {
 		e.What = "no lock granted: " + limit
 		e.Do = "try again later, or raise that setting; lockfs ls shows what counts against it"
+	} else if reason := control.FenceRefusal(path); reason != "" {
+		e.What = "no lock granted: " + reason
+		e.Do = "see lockfs help fencing"
 	}
 }
 

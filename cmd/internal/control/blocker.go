@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -80,6 +81,17 @@ func FindSilentHost(path string) string {
 func FenceRefusal(path string) string {
 	_, reason, _ := strings.Cut(computedAttribute(path, "fencing"), " refused: ")
 	return reason
+}
+
+// CheckFenceReach returns an error if this host could not stop the caller as an exclusive holder of
+// path. It is for a command that leaves its lock to other processes. The daemon would grant that lock,
+// because it takes a process that uses the ioctls for a listener.
+func CheckFenceReach(op, name, path string) error {
+	reason := FenceRefusal(path)
+	if reason == "" {
+		return nil
+	}
+	return &exit.Error{Op: op, Path: name, What: "no lock granted: " + reason, Do: "see lockfs help fencing", Code: exit.Refused}
 }
 
 // describeSilentHolder contacts the hosts whose locks are in the way of path, and describes the first

@@ -66,6 +66,7 @@ func (o *options) acquireRange(path string) (acquiredLock, error) {
 	if err != nil {
 		return acquiredLock{}, err
 	}
+	announceListener(fd)
 	if err := o.lockRange(fd, file); err != nil {
 		unix.Close(fd)
 		return acquiredLock{}, err

@@ -70,6 +70,12 @@ func (o *options) runCommand(path string, argv []string) error {
 			unix.Close(h.fd)
 			return err
 		}
+		if o.noFork && !h.isJoined {
+			if err := o.checkUnsupervised(path, h.path); err != nil {
+				unix.Close(h.fd)
+				return err
+			}
+		}
 		// Look up the program only now, because the previous holder may have installed it.
 		if binary, err = findProgram(argv[0]); err != nil {
 			o.undoPersistence(h)

@@ -115,6 +115,7 @@ func (o *options) suitsFlock(fd int) bool {
 // lockByFlock takes an EX lock with flock(2). In the posix view, any weaker lock is released first,
 // as usual for that call.
 func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
+	announceListener(fd)
 	how := unix.LOCK_EX
 	if o.waitFlags.NoWait {
 		how |= unix.LOCK_NB

@@ -221,6 +221,8 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	}
 	if o.isPersistent() || o.releasesOnSuccess {
 		name += ",persistent"
+	} else if !o.isAdoption() {
+		name += ",notice" // see announceListener
 	}
 	flags := unix.O_RDONLY | unix.O_NOCTTY | unix.O_CLOEXEC
 	switch {
@@ -304,6 +306,9 @@ func openError(path string, err error) error {
 func (o *options) lockDescriptor(arg string) error {
 	fd, info, err := control.Descriptor("run", arg)
 	if err != nil {
+		return err
+	}
+	if err := o.checkUnsupervisedDescriptor(fd); err != nil {
 		return err
 	}
 	switch {

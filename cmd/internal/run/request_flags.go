@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -203,8 +204,8 @@ func permissionAdvice(path string) string {
 		}
 	}
 
-	var fencing [256]byte
-	if n, err := unix.Getxattr(path, state.XattrPrefix+"fencing", fencing[:]); err == nil && string(fencing[:n]) != state.NoFence.String() {
+	var fencing [512]byte
+	if n, err := unix.Getxattr(path, state.XattrPrefix+"fencing", fencing[:]); err == nil && !strings.HasPrefix(string(fencing[:n]), state.NoFence.String()) {
 		return "the lock is fenced, so every mode but NL and CR needs write permission"
 	}
 	return ""
