@@ -19,6 +19,9 @@ trap 'read -r daemon < /proc/$child/task/$child/children; kill $daemon' TERM
 while kill -0 $child 2>/dev/null; do wait $child; code=$?; done
 exit $code`
 
+// noFence makes a daemon grant exclusive locks to the processes that it cannot see.
+const noFence = "--default-fence=false"
+
 // startInNamespaces starts a daemon in its own PID namespace, where it cannot see the test's
 // processes. The returned function starts a shell that has access to the daemon's mounts.
 func startInNamespaces(t *testing.T, views []string, args ...string) (d *harness.Daemon, shell func() *harness.Shell) {
@@ -49,7 +52,7 @@ func onlyChild[ID int | string](t *testing.T, pid ID) string {
 // explicitly, for example by fsync(2), must be valid.
 func TestWriterInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
-	d, shell := startInNamespaces(t, []string{"lock", "dlmfs"})
+	d, shell := startInNamespaces(t, []string{"lock", "dlmfs"}, noFence)
 	s := shell()
 	s.MustRun(`touch $M/a; mkdir $D/domain`)
 	for _, test := range []struct{ name, script, value string }{
@@ -89,7 +92,7 @@ func TestWriterInAnotherPIDNamespace(t *testing.T) {
 // that the daemon cannot see.
 func TestDeadlockInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
-	_, shell := startInNamespaces(t, []string{"lock"}, "--deadlock-wait", "500ms")
+	_, shell := startInNamespaces(t, []string{"lock"}, "--deadlock-wait", "500ms", noFence)
 	x, y := shell(), shell()
 	x.MustRun(`touch $M/a $M/b`)
 	if out := x.Run(`exec 9<>$M/a; echo x > $M/a`).Out; !strings.Contains(out, "deadlock") {
@@ -107,11 +110,11 @@ func TestDeadlockInAnotherPIDNamespace(t *testing.T) {
 // cannot see holds a lock. Nobody else may get the lock until the old session expires.
 func TestRestartWithHolderInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
-	d, shell := startInNamespaces(t, []string{"lock"}, "--session-ttl", "1h")
+	d, shell := startInNamespaces(t, []string{"lock"}, "--session-ttl", "1h", noFence)
 	holder := shell()
 	holder.MustRun(`echo x > $M/a; exec 9<>$M/a`)
 	d.Kill()
-	d.Start("--session-ttl", "1h")
+	d.Start("--session-ttl", "1h", noFence)
 	s := d.Shell(t)
 	s.MustRun(fmt.Sprintf("exec nsenter --mount=/proc/%s/ns/mnt bash --norc --noprofile", onlyChild(t, onlyChild(t, d.PID()))))
 	s.MustExit(1, `flock -n $M/a true`)
@@ -123,7 +126,7 @@ func TestRestartWithHolderInAnotherPIDNamespace(t *testing.T) {
 // as a blocker. Two such shells share a lock, while a third waits for it.
 func TestHoldersInAnotherPIDNamespaceAreDistinguished(t *testing.T) {
 	t.Parallel()
-	_, shell := startInNamespaces(t, []string{"lock"})
+	_, shell := startInNamespaces(t, []string{"lock"}, noFence)
 	x, y, z := shell(), shell(), shell()
 	x.MustRun(`touch $M/a; exec 9<$M/a@pr`)
 	y.MustRun(`exec 9<$M/a@pr`)
@@ -172,7 +175,7 @@ except OSError as e: print(e.strerror)
 // even without --deadlock-wait.
 func TestRangeDeadlockInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
-	_, shell := startInNamespaces(t, []string{"lock", "posix"})
+	_, shell := startInNamespaces(t, []string{"lock", "posix"}, noFence)
 	x, y := shell(), shell()
 	x.MustRun(`touch $P/a`)
 	first, second := x.Start(lockRanges+`0 1 $P/a`), y.Start(lockRanges+`1 0 $P/a`)
