@@ -15,7 +15,7 @@ func (e *Entry) IsAffectedByLoss() bool {
 	if file == nil {
 		return false
 	}
-	return hasLiveListener(file) || (e.IsGuarded() && !file.Flags().SparesHolders())
+	return mayHaveListener(file) || (e.IsGuarded() && !file.Flags().Spares(e.grant.Flags()))
 }
 
 // An AffectedRangeOwner is an owner of byte ranges that their loss would affect.
