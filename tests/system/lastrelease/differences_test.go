@@ -47,6 +47,16 @@ var differences = []difference{
 		replacements: map[string]string{`"since":"[^"]+"/…/g'`: `"since":"[^"]+"/…/g; s/\\ufffd/�/'`},
 	},
 	{
+		test: "TestScripts/reentrant", reason: "lockfs run names the processes that keep its lock",
+		file:         "tests/e2e/cli/testdata/reentrant.txtar",
+		replacements: map[string]string{"run $m/a lockfs run --reentrant $m/a -c '(read": "run -q $m/a lockfs run --reentrant $m/a -c '(read"},
+	},
+	{
+		test: "TestCommandBehavesAsUnderFlock", reason: "lockfs run names the processes that keep its lock",
+		file:         "tests/e2e/run/healthy_test.go",
+		replacements: map[string]string{"run $M/a -c '(read l <go; echo alive": "run -q $M/a -c '(read l <go; echo alive"},
+	},
+	{
 		test: "TestLostLocks", reason: "a blocking first read waits for a quorum",
 		file: "tests/e2e/mount/lost_locks_test.go",
 		replacements: map[string]string{
