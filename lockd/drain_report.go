@@ -45,6 +45,7 @@ type DrainEntry struct {
 
 	ino    uint64
 	opener uint32 // stands for the process if that has exited, as flock(1) does
+	victim uint32 // stands for it if the opener has exited too
 }
 
 func (list *DrainList) add(e DrainEntry) {
@@ -58,12 +59,15 @@ func (list *DrainList) add(e DrainEntry) {
 func (d *drain) report() (r DrainReport) {
 	d.mu.Lock()
 	r.IsDraining = d.isActive()
-	d.addLocks(&r)
+	uncertain := d.addLocks(&r)
 	d.addRanges(&r)
 	r.Holders.Count += d.host.countHandedOverWaits()
 	session := d.session.id()
 	d.mu.Unlock()
 
+	for ino, entries := range uncertain {
+		d.addIfTerminated(&r.Holders, ino, entries)
+	}
 	for n := range d.View().MemberFiles() {
 		if m := n.Member; session != 0 && m.Session == session {
 			r.Members.add(DrainEntry{ino: n.Ino, PID: m.PID, Since: time.Unix(0, m.Since)})
@@ -75,7 +79,9 @@ func (d *drain) report() (r DrainReport) {
 	return r
 }
 
-func (d *drain) addLocks(r *DrainReport) {
+// addLocks returns, by resource, the locks that it leaves to addIfTerminated.
+func (d *drain) addLocks(r *DrainReport) (uncertain map[uint64][]DrainEntry) {
+	uncertain = make(map[uint64][]DrainEntry)
 	bootTime := d.bootWallTime()
 	for t := range d.table.AllLocks() {
 		l := t.User.(*Lock)
@@ -83,6 +89,8 @@ func (d *drain) addLocks(r *DrainReport) {
 		switch w := l.wait; {
 		case d.isKeyed(l):
 			r.Survivors.add(e)
+		case d.isAwaited(l) && w == nil && isOnlyUnderDefaultFence(l):
+			uncertain[t.Ino] = append(uncertain[t.Ino], e)
 		case d.isAwaited(l):
 			r.Holders.add(e)
 		case w != nil && w.mode > queue.NL && w.purpose == ForWork:
@@ -90,6 +98,30 @@ func (d *drain) addLocks(r *DrainReport) {
 			e.IsWaiting = true
 			r.Holders.add(e)
 		}
+	}
+	return uncertain
+}
+
+func isOnlyUnderDefaultFence(l *Lock) bool {
+	return !l.isTerminatedOnLoss() && !l.isOfPackage() && l.records.NeedsSearch()
+}
+
+// addIfTerminated adds a resource's locks if the default fence would terminate a process for them.
+// Only its search can tell a lock from a server's redirected output, or recognize an interactive shell.
+// It must be called without the mutex.
+func (d *drain) addIfTerminated(list *DrainList, ino uint64, entries []DrainEntry) {
+	var victim uint32
+	if list.Count < maxDrainEntries { // beyond that, a search would only make the count more exact
+		victims := d.holders.FindVictims(ino).Processes
+		i := slices.IndexFunc(victims, func(v Victim) bool { return !v.IsLost })
+		if i < 0 {
+			return
+		}
+		victim = victims[i].PID
+	}
+	for _, e := range entries {
+		e.victim = victim
+		list.add(e)
 	}
 }
 
@@ -109,7 +141,7 @@ func (d *drain) describe(entries []DrainEntry) {
 	for i := range entries {
 		e := &entries[i]
 		e.Path = d.View().Path(e.ino)
-		e.PID = cmp.Or(d.processes().Tgid(e.PID), d.processes().Tgid(e.opener), e.PID)
+		e.PID = cmp.Or(d.processes().Tgid(e.PID), d.processes().Tgid(e.opener), e.victim, e.PID)
 		e.Name = d.processes().Comm(e.PID)
 	}
 	slices.SortFunc(entries, func(a, b DrainEntry) int {
@@ -117,7 +149,7 @@ func (d *drain) describe(entries []DrainEntry) {
 	})
 }
 
-// isAwaited reports whether l is held, and a stop of the daemon would terminate or tell its holder.
+// isAwaited reports whether l is held, and a stop of the daemon may terminate or tell its holder.
 func (d *drain) isAwaited(l *Lock) bool {
 	isInternal := l.rare != nil && l.rare.isInternal
 	switch {

@@ -73,7 +73,7 @@ or Ctrl-C. To continue waiting, run drain again.`,
 
 // drainPollInterval is how often `lockfs drain` asks for the holders. The daemon has no event for
 // that, because a holder also stops counting when it writes, or when its listener exits.
-const drainPollInterval = 100 * time.Millisecond
+const drainPollInterval = 200 * time.Millisecond
 
 const stillDrainingAdvice = "the host keeps refusing newcomers; run lockfs drain to wait again, or lockfs drain --end"
 
@@ -120,20 +120,28 @@ func (d *drainer) drain(waiting run.WaitFlags) error {
 		d.printer.printBystanders(report)
 	}
 
+	wasEmpty := false
 	for ; err == nil; report, err = d.send("status") {
+		isEmpty := report.Holders.Count == 0
 		isTimeUp := waiting.NoWait || (waiting.Limit != 0 && time.Since(started) >= waiting.Limit)
 		switch {
 		case !report.IsDraining:
 			return &exit.Error{Op: "drain", What: "not drained, because a restart or lockfs drain --end has ended the drain", Code: exit.Busy}
-		case report.Holders.Count == 0:
+		case isEmpty && wasEmpty:
 			output.Linef(d.printer.out, "%s is drained", d.printer.host)
 			return nil
+		case isEmpty:
+			// Look again. A search of /proc misses a holder whose open(2) is just returning, or that
+			// forks and exits meanwhile.
 		case isTimeUp:
 			d.printer.printHolders(report.Holders)
 			exit.Report(os.Stderr, &exit.Error{Op: "drain", What: "not drained yet", Do: stillDrainingAdvice})
 			return exit.Status(waiting.ConflictCode)
 		}
-		d.printer.printProgress(report.Holders)
+		wasEmpty = isEmpty
+		if !isEmpty {
+			d.printer.printProgress(report.Holders)
+		}
 		time.Sleep(drainPollInterval)
 	}
 	return err

@@ -18,6 +18,13 @@ func (e *Entry) IsAffectedByLoss() bool {
 	return mayHaveListener(file) || (e.IsGuarded() && !file.Flags().Spares(e.grant.Flags()))
 }
 
+// NeedsSearch reports whether a loss would affect nobody but the processes that the guard's search
+// finds. There may be none. The caller must hold the host's mutex.
+func (e *Entry) NeedsSearch() bool {
+	file := e.File()
+	return file != nil && e.IsGuarded() && !mayHaveListener(file)
+}
+
 // An AffectedRangeOwner is an owner of byte ranges that their loss would affect.
 type AffectedRangeOwner struct {
 	Ino  uint64

@@ -159,13 +159,14 @@ func TestDrainDoesNotWaitForThoseWhomAStopSpares(t *testing.T) {
 	t.Parallel()
 	_, term := startDrainHost(t)
 	term.start("log", "exec job true >>/locks/log")
+	term.start("server", "exec job true >/locks/server-log")
 	term.start("outage", "exec lockfs run --max-outage 5m /locks/long -- job lockfs run /locks/step -- true")
 	term.start("member", "exec lockfs register /locks/web/a 1")
 	term.run("lockfs hold /locks/paused --for 1h")
-	term.await("lockfs ls /locks/log | grep -q PW && lockfs services /locks/web | grep -qw a")
+	term.await("lockfs ls /locks/log | grep -q PW && lockfs ls /locks/server-log | grep -q PW && lockfs services /locks/web | grep -qw a")
 	term.awaitOutput("outage", "started")
 
-	term.await("lockfs drain -n") // once the log has been written to
+	term.await("lockfs drain -n") // once the logs have been written to
 	mustContain(t, term.run("lockfs drain"), "lockfs maintenance", "/web/a is registered", "--max-outage", "/long is held", "is drained")
 	term.run("grep 'name=a .* token=' /locks/web/.lock@nl,values | grep -v away=")
 	term.run("touch proceed")
