@@ -47,6 +47,11 @@ var differences = []difference{
 		replacements: map[string]string{`"since":"[^"]+"/…/g'`: `"since":"[^"]+"/…/g; s/\\ufffd/�/'`},
 	},
 	{
+		test: "TestScripts/control", reason: "the list of control commands includes drain",
+		file:         "tests/e2e/cli/testdata/control.txtar",
+		replacements: map[string]string{`upgrade \[now\]$'`: `upgrade \[now\], drain'`},
+	},
+	{
 		test: "TestScripts/reentrant", reason: "lockfs run names the processes that keep its lock",
 		file:         "tests/e2e/cli/testdata/reentrant.txtar",
 		replacements: map[string]string{"run $m/a lockfs run --reentrant $m/a -c '(read": "run -q $m/a lockfs run --reentrant $m/a -c '(read"},
