@@ -82,7 +82,7 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 			`$BIN run -q $M/a -c '(read l <go; echo alive >done) &'; code flock -n $M/a true; echo >go; cat done; code flock -w 60 $M/a true`,
 			"exit code 1\nalive\nexit code 0"},
 		{"children are terminated before the next holder if the lock is revoked",
-			`$BIN run -q $M/a -c 'sleep 1000 & echo $! >child'; $BIN revoke $M/a >/dev/null; flock $M/a -c "grep -s ^VmSize /proc/$(<child)/status || echo dead"`,
+			`$BIN run -q $M/a -c 'sleep 1000 & echo $! >child'; $BIN revoke $M/a &>/dev/null; flock $M/a -c "grep -s ^VmSize /proc/$(<child)/status || echo dead"`,
 			"dead"},
 		{"children from before the run stay",
 			`bash -c '(read l <go; echo alive >done) & exec $BIN run $M/a -c "kill -KILL \$PPID; sleep 1000"' 2>/dev/null || true; echo >go; cat done`,
