@@ -10,7 +10,8 @@
 //   - the methods that lockd calls: client.go
 //   - finding a holder's processes: processes.go, children.go
 //   - the connection to the guard: guard_link.go; stopping holders if it fails: backup.go
-//   - the default fence, which has a guard of its own: default_guard.go, table_file.go, victims.go, table_name.go
+//   - the default fence, which has a guard of its own: default_guard.go, table_file.go, table_name.go
+//   - whom it would terminate: victims.go
 //   - the standby, which runs that guard if the daemon's container crashes: standby*.go
 //   - reloads: handover.go
 //   - which fences this host supports: capability.go, status.go

@@ -18,6 +18,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
+// tablePrefix must stay as it is, because it also finds the tables of version 0.13.
 const tablePrefix = "/dev/shm/lockfs-roster-"
 
 // A tableFile is locked with flock(2) for as long as its daemon or its guard is running.
