@@ -55,6 +55,11 @@ type drain struct {
 
 	active    atomic.Bool // changes only under core.mu
 	startedAt int64       // on the clock of Config.Now
+
+	// isComplete is set if the last report has found no holder. A process that the drain does not wait
+	// for could otherwise start new holders, which the restart would terminate.
+	isComplete bool
+	admissions uint64 // counts the requests for work that the drain has accepted
 }
 
 // isActive needs no mutex.
@@ -66,6 +71,7 @@ func (d *drain) begin() bool {
 		return false
 	}
 	d.startedAt = d.cfg.Now()
+	d.isComplete = false
 	return true
 }
 
@@ -83,22 +89,33 @@ func (d *drain) startTime() time.Time {
 // checkRequest returns ErrDraining if the drain refuses a request or a conversion of l. It may
 // release the mutex meanwhile.
 func (d *drain) checkRequest(c *Call, l *Lock, r *Request) error {
-	if !d.isActive() || r.IsOfLender || isAlwaysServed(l, r.Mode, r.Purpose) {
+	switch {
+	case !d.isActive() || r.IsOfLender || r.Mode <= queue.NL || r.Purpose == ForOutput || r.Purpose == forDaemon:
 		return nil
-	}
-	if r.Purpose == ForLeadership {
+	case isHolder(l) && l.Mode().Covers(r.Mode):
+		return nil
+	case isHolder(l):
+		return d.admit()
+	case r.Purpose == ForLeadership:
 		return ErrDraining
 	}
 	return d.checkCaller(c, l)
 }
 
-// isAlwaysServed reports whether a drain serves a request or a conversion of l, whoever makes it.
-func isAlwaysServed(l *Lock, mode queue.Mode, purpose Purpose) bool {
-	if mode <= queue.NL || purpose == ForOutput || purpose == forDaemon {
-		return true
+// admit accepts a request of a holder or its descendant, unless the drain is complete.
+func (d *drain) admit() error {
+	if d.isComplete {
+		return ErrDraining
 	}
-	isConversionOfHolder := l.Mode() > queue.NL && !l.entry.IsOutput
-	return isConversionOfHolder
+	d.admissions++
+	return nil
+}
+
+func isHolder(l *Lock) bool { return l.Mode() > queue.NL && !l.entry.IsOutput }
+
+// isAlwaysServed reports whether a drain keeps a waiting request or conversion of l, whoever has made it.
+func isAlwaysServed(l *Lock, mode queue.Mode, purpose Purpose) bool {
+	return mode <= queue.NL || purpose == ForOutput || purpose == forDaemon || isHolder(l)
 }
 
 // checkCaller returns ErrDraining if the caller is a newcomer. The lock that it is asking for, which
@@ -110,10 +127,29 @@ func (d *drain) checkCaller(c *Call, requested *Lock) error {
 	if d.host.hasHandedOverWait(c.PID) { // the previous daemon has accepted it
 		return nil
 	}
-	if d.belongsToHolder(c, requested) || !d.isActive() {
+	isOfHolder := d.belongsToHolder(c, requested)
+	switch {
+	case !d.isActive():
 		return nil
+	case isOfHolder:
+		return d.admit()
 	}
 	return ErrDraining
+}
+
+// checkRange is like checkCaller, for a byte range. An owner that has one on the file is in the middle
+// of a transaction, and may finish it. If no fence applies, it may do so even after the drain is complete.
+func (d *drain) checkRange(c *Call, ino, owner uint64) error {
+	if !d.isActive() || !d.ranges.hasAny(ino, owner) {
+		return d.checkCaller(c, nil)
+	}
+	v := d.View()
+	n := v.Node(ino)
+	hasDefaultFence := n != nil && d.holders.HasDefaultFence() && v.HasDefaultFence(n, queue.EX)
+	if hasDefaultFence || v.IsFenced(ino) {
+		return d.admit()
+	}
+	return nil
 }
 
 // refuseWaitingNewcomers fails the waiting requests that the drain would not have accepted. It
@@ -159,9 +195,11 @@ func (d *drain) refuseWaitingNewcomers() {
 func (d *drain) exportTo(x *Handover) {
 	x.IsDraining = d.isActive()
 	x.DrainStart = d.startedAt
+	x.IsDrained = d.isComplete
 }
 
 func (d *drain) importFrom(x *Handover) {
 	d.active.Store(x.IsDraining)
 	d.startedAt = x.DrainStart
+	d.isComplete = x.IsDrained
 }

@@ -62,12 +62,19 @@ func (d *drain) report() (r DrainReport) {
 	uncertain := d.addLocks(&r)
 	d.addRanges(&r)
 	r.Holders.Count += d.host.countHandedOverWaits()
-	session := d.session.id()
+	session, admissions := d.session.id(), d.admissions
 	d.mu.Unlock()
 
 	for ino, entries := range uncertain {
 		d.addIfTerminated(&r.Holders, ino, entries)
 	}
+	d.mu.Lock()
+	if r.Holders.Count == 0 && d.admissions != admissions { // it came during the search
+		r.Holders.Count = 1
+	}
+	d.isComplete = r.IsDraining && r.Holders.Count == 0
+	d.mu.Unlock()
+
 	for n := range d.View().MemberFiles() {
 		if m := n.Member; session != 0 && m.Session == session {
 			r.Members.add(DrainEntry{ino: n.Ino, PID: m.PID, Since: time.Unix(0, m.Since)})

@@ -71,7 +71,8 @@ func (h *Host) adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adop
 	process := h.processOfCaller(c)
 	h.mu.Lock()
 	var refusal error
-	if orphan.Key() == 0 { // the command under a keyed lock is already running
+	// The command under a keyed lock is already running, and a hold is adopted to extend or release it.
+	if orphan.Key() == 0 && !orphan.IsHold() {
 		refusal = h.drain.checkRequest(c, l, &a.Request)
 	}
 	h.updateTime()

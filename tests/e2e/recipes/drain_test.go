@@ -59,7 +59,7 @@ func TestRoutineRestartKillsNobody(t *testing.T) {
 	d, term := startDrainHost(t, "--drain", "0s") // so a restart alone would kill both jobs
 	term.install("sudo", "#!/bin/sh\nexec \"$@\"")
 	term.install("systemctl", fmt.Sprintf("#!/bin/sh\n[ \"$*\" = 'restart lockfs' ] && kill %d", d.PID()))
-	term.start("run", "exec lockfs run /locks/backup -- job lockfs run /locks/step -- true")
+	term.start("run", "exec lockfs run /locks/backup -- job sh -c '! flock /locks/step true'")
 	term.start("flock", "exec flock /locks/report job flock /locks/other-step true")
 	term.awaitOutput("run", "started")
 	term.awaitOutput("flock", "started")
@@ -169,8 +169,21 @@ func TestDrainDoesNotWaitForThoseWhomAStopSpares(t *testing.T) {
 	term.await("lockfs drain -n") // once the logs have been written to
 	mustContain(t, term.run("lockfs drain"), "lockfs maintenance", "/web/a is registered", "--max-outage", "/long is held", "is drained")
 	term.run("grep 'name=a .* token=' /locks/web/.lock@nl,values | grep -v away=")
+	term.run("lockfs hold --extend /locks/paused --for 2h && lockfs hold --release /locks/paused")
 	term.run("touch proceed")
-	mustContain(t, term.awaitExit("outage", 0), "finished")
+	mustContain(t, term.awaitExit("outage", 0), "No locks available", "finished") // the restart would terminate that step
+}
+
+func TestDrainLetsATransactionOnAnOptedOutFileFinish(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "python3")
+	_, term := startDrainHost(t)
+	term.run("touch $P/db; setfattr -n user.lockfs.fence -v none $P/db")
+	term.start("writer", "exec "+python(`f = open(sys.argv[1], "r+"); fcntl.lockf(f, fcntl.LOCK_EX, 1, 0)
+subprocess.run(["job", "true"], check=True); fcntl.lockf(f, fcntl.LOCK_EX, 1, 1)`)+" $P/db")
+	term.awaitOutput("writer", "started")
+	term.run("lockfs drain; touch proceed")
+	term.awaitExit("writer", 0)
 }
 
 func TestDrainSendsWaitersLeadersAndJobsToOtherHosts(t *testing.T) {
