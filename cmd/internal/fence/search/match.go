@@ -48,6 +48,11 @@ func (c candidate) mayBe(f openFile) bool {
 	return true
 }
 
+func (c candidate) has(pid uint32) bool {
+	_, has := c.startedBy[pid]
+	return has
+}
+
 func (c candidate) hasAccessOf(f openFile) bool {
 	access := f.flags & (fencetable.Readable | fencetable.Writable)
 	return access == 0 || access == c.access
@@ -114,9 +119,10 @@ func match(files []openFile, candidates []candidate) []int {
 		m.takeFrom(files[i].opener, i, candidate.mayBe)
 	}
 	for _, i := range newestFirst {
-		for _, heir := range files[i].heirs {
-			m.takeFrom(heir, i, candidate.mayBe)
-		}
+		m.takeFromHeirs(i)
+	}
+	for _, i := range newestFirst {
+		m.exchange(i)
 	}
 
 	// A file that was closed later can still take a younger description.
@@ -150,6 +156,35 @@ func (m *matching) takeFrom(pid uint32, file int, fits func(candidate, openFile)
 			m.isTaken[c] = true
 			return
 		}
+	}
+}
+
+func (m *matching) takeFromHeirs(file int) {
+	for _, heir := range m.files[file].heirs {
+		m.takeFrom(heir, file, candidate.mayBe)
+	}
+}
+
+// exchange handles a file whose heir has a description that another file has taken. That heir may have
+// opened the other file, and passed it on. If so, the other file moves to an heir of its own.
+func (m *matching) exchange(file int) {
+	f := m.files[file]
+	if m.result[file] != unmatched || len(f.heirs) == 0 {
+		return
+	}
+	for other, c := range m.result {
+		o := m.files[other]
+		mayHavePassedOn := c != unmatched && o.flags.Has(fencetable.OpenerClosed) && !o.flags.Has(fencetable.Waiting)
+		if !mayHavePassedOn || !slices.Contains(f.heirs, o.opener) || !m.candidates[c].has(o.opener) || !m.candidates[c].mayBe(f) {
+			continue
+		}
+		m.result[other] = unmatched
+		m.takeFromHeirs(other)
+		if m.result[other] != unmatched {
+			m.result[file] = c
+			return
+		}
+		m.result[other] = c
 	}
 }
 

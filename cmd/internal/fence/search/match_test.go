@@ -52,6 +52,10 @@ func TestMatchTellsHoldersFromOthers(t *testing.T) {
 			[]openFile{{opened: 10, group: 103}, {opened: 20, group: 104}},
 			[]starts{{3: 30}}, []int{0, unmatched},
 		},
+		"a reader's heir has opened the file again, and left only that to a child": {
+			[]openFile{{opened: 10, flags: closed, heirs: []uint32{2}}, {opened: 20, opener: 2, requester: 2, flags: closed, heirs: []uint32{3}}},
+			[]starts{{2: 15, 3: 30}, {3: 30}}, []int{0, 1},
+		},
 		"an older process cannot have inherited the lock": {
 			[]openFile{{opened: 10, flags: closed}}, []starts{{4: 5}}, []int{unmatched},
 		},
