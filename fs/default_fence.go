@@ -90,15 +90,16 @@ func (g guardedFS) usesOfPlainOpen(h *handle, openFlags uint32) fencetable.Flags
 // checkOpen refuses an OPEN that asks for an exclusive lock, if its holder would have to be terminated
 // after a loss and the guard could not do that.
 func (g guardedFS) checkOpen(in *fuse.OpenIn) error {
-	if nodeid.IsControl(in.NodeId) {
+	// A write-only open is served, because it usually only stores a value.
+	if nodeid.IsControl(in.NodeId) || in.Flags&syscall.O_ACCMODE == syscall.O_WRONLY {
 		return nil
 	}
 	if nodeid.IsAlias(in.NodeId) {
 		return g.checkAliasOpen(in)
 	}
 
-	// Only the guard can tell whether a write-only open is output. And the flags of a caller that is
-	// out of reach are unknown, so a new file may have been created with O_EXCL, as by `sed -i`.
+	// The flags of a caller that is out of reach are unknown, so a new file may have been created with
+	// O_EXCL, as by `sed -i`.
 	ino := nodeid.Resource(in.NodeId)
 	isReadWrite := in.Flags&(syscall.O_ACCMODE|syscall.O_APPEND) == syscall.O_RDWR
 	isNew := g.fs.emptyFiles.createdSlot(ino).Load() == ino
@@ -148,18 +149,9 @@ func (g guardedFS) forget(fh uint64) {
 
 func (g guardedFS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if h := g.fs.guardedHandle(in.Fh); h != nil {
-		g.fs.host.RecordClose(&h.lock, in.Pid, mayBeOpener(h, in.Pid))
+		g.fs.host.RecordClose(&h.lock, in.Pid)
 	}
 	return g.RawFileSystem.Flush(cancel, in)
-}
-
-// mayBeOpener reports whether a thread may belong to the process that opened h.
-func mayBeOpener(h *handle, thread uint32) bool {
-	if thread == h.lock.Opener {
-		return true
-	}
-	opener := process.Tgid(h.lock.Opener)
-	return opener == 0 || opener == process.Tgid(thread)
 }
 
 func (g guardedFS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
@@ -208,7 +200,7 @@ func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Statu
 
 // checkLockCall is like checkOpen, for flock(2) and fcntl(2).
 func (g guardedFS) checkLockCall(h *handle, in *fuse.LkIn) error {
-	if in.Lk.Typ != syscall.F_WRLCK || process.CheckReach(in.Pid) == nil || g.fs.host.HasHadListener(&h.lock) {
+	if in.Lk.Typ != syscall.F_WRLCK || process.CheckReach(in.Pid) == nil || g.fs.host.HasListener(&h.lock) {
 		return nil
 	}
 	return g.fs.host.CheckReach(in.Pid, in.Uid, h.ino)
@@ -221,6 +213,8 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 		g.followRanges(h)
 		return request()
 	}
+	// A shared range withdraws the request of a plain open only if it replaces an exclusive one.
+	mayChangeRequest := r.Write || g.hasExclusiveRange(h)
 	if st := request(); st != fuse.OK {
 		return st
 	}
@@ -234,7 +228,9 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 	if err != nil {
 		g.fs.host.UnguardRange(h.ino, r) // lost before the guard could know of it
 	}
-	g.followRanges(h)
+	if mayChangeRequest {
+		g.followRanges(h)
+	}
 	return status(err, rangeCall)
 }
 
@@ -244,11 +240,15 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 func (g guardedFS) followRanges(h *handle) {
 	switch {
 	case !h.lock.HasUse(fencetable.Plain):
-	case g.fs.host.HasExclusiveRange(h.ino, h.rangeOwnersWith()):
+	case g.hasExclusiveRange(h):
 		h.lock.ClearUse(fencetable.Unasked)
 	default:
 		h.lock.SetUse(fencetable.Unasked)
 	}
+}
+
+func (g guardedFS) hasExclusiveRange(h *handle) bool {
+	return h.lock.HasUse(fencetable.Plain) && g.fs.host.HasExclusiveRange(h.ino, h.rangeOwnersWith())
 }
 
 // Ioctl counts a program that uses the ioctls as a listener. The packages and libdlm

@@ -5,11 +5,11 @@ package fs
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -59,7 +59,7 @@ func (f *FS) describeVictims(c *lockd.Call, n *state.Node) string {
 
 		text = notice.AppendEscaped(append(text, "host name="...), a.Host)
 		if a.Err == nil {
-			text = history.AppendTime(append(text, " time="...), a.Time)
+			text = a.Time.UTC().AppendFormat(append(text, " time="...), time.RFC3339Nano)
 		}
 		if a.IsTerminating {
 			text = append(text, " terminating=1"...)

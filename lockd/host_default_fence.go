@@ -54,11 +54,12 @@ const shortUse = time.Millisecond
 
 // RecordClose records that a thread is closing a descriptor of l. Call it before the close is
 // answered: the thread may be exiting, and after that nothing connects its children with the file.
-func (h *Host) RecordClose(l *Lock, thread uint32, isOpener bool) {
+func (h *Host) RecordClose(l *Lock, thread uint32) {
 	file := l.records.File()
 	if file == nil {
 		return
 	}
+	isOpener := thread == l.Opener || file.Data.Opener == 0 || process.Tgid(thread) == file.Data.Opener
 	if isOpener {
 		file.Set(fencetable.OpenerClosed)
 	}
@@ -171,12 +172,18 @@ func (h *Host) HasExclusiveRange(ino uint64, owners []uint64) bool {
 	})
 }
 
-// HasHadListener reports whether a process has said that it listens for the loss of l.
-func (h *Host) HasHadListener(l *Lock) bool {
+// HasListener reports whether a process that the guard cannot reach listens for the loss of l. Nothing
+// shows whether an unseen one is still running, except that it has closed no descriptor since.
+func (h *Host) HasListener(l *Lock) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	file := l.records.File()
-	return file != nil && !file.Data.Listeners.IsEmpty()
+	return file != nil && file.Data.Listeners.Any(func(p fencetable.Process) bool {
+		if process.InOtherNamespace(p.PID) {
+			return p.SeenAt > file.Data.ClosedAt
+		}
+		return process.Exists(p.PID)
+	})
 }
 
 // CheckReach returns ErrCannotFence, and logs the remedy, if the default fence applies to an exclusive

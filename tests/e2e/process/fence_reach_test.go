@@ -32,15 +32,16 @@ func checkRefusals(t *testing.T, d *harness.Daemon, s *harness.Shell, remedy str
 
 	const errno = "No locks available"
 	for command, want := range map[string]string{
-		`flock $M/a true`:             errno,
-		`flock $P/a true`:             errno,
-		`true <>$M/a`:                 errno,
-		`true <$M/a@ex`:               errno,
-		`true <$M/new@pw,create`:      errno,
-		lockRange + `$P/a`:            errno,
-		`$BIN run -F $M/a true`:       remedy,
-		`$BIN run 9 9<$M/a`:           remedy,
-		`$BIN convert 9 ex 9<$M/a@pr`: remedy,
+		`flock $M/a true`:                     errno,
+		`flock $P/a true`:                     errno,
+		`true <>$M/a`:                         errno,
+		`true <$M/a@ex`:                       errno,
+		`true <$M/new@pw,create`:              errno,
+		`exec 9<$M/a; $BIN run -s 9; flock 9`: errno,
+		lockRange + `$P/a`:                    errno,
+		`$BIN run -F $M/a true`:               remedy,
+		`$BIN run 9 9<$M/a`:                   remedy,
+		`$BIN convert 9 ex 9<$M/a@pr`:         remedy,
 	} {
 		if r := s.Run(`( ` + command + ` ) 2>&1`); r.Code == 0 || !strings.Contains(r.Out, want) {
 			t.Errorf("%s: exit code %d and %q, want a failure with %q", command, r.Code, r.Out, want)
@@ -53,7 +54,7 @@ func checkRefusals(t *testing.T, d *harness.Daemon, s *harness.Shell, remedy str
 	})
 
 	for _, command := range []string{
-		`echo w >$M/a`, `echo x >>$M/a`, `sed -i s/w/y/ $M/a`, `flock -s $M/a true`, `true <$M/a@ex,notice`,
+		`echo w >$M/a`, `echo x >>$M/a`, `echo v >$M/b@ex,create`, `sed -i s/w/y/ $M/a`, `flock -s $M/a true`, `true <$M/a@ex,notice`,
 		`$BIN run $M/a true`, `$BIN run $P/a true`, `$BIN run --fcntl $M/a true`, `$BIN run --fcntl $P/a true`,
 		`flock $M/free/a true`, `true <$M/free/b@ex,create`, lockRange + `$P/free/a`,
 		`flock -s $M/a grep -q ^default-fence-gap= $M/.lockfs/status`,

@@ -225,10 +225,13 @@ func (m *model) lockRange(p *process, f *openFile, s step) bool {
 		f.file.ranges = append(f.file.ranges, holder)
 	}
 
-	affected := []*openFile{f}
+	var affected []*openFile
+	if !s.has("sh") || f.hasExclusiveRange() { // a shared lock by itself neither asks nor withdraws
+		affected = append(affected, f)
+	}
 	for _, i := range bytes {
-		if previous := holder.bytes[i].source; previous != nil {
-			affected = append(affected, previous)
+		if previous := holder.bytes[i]; previous.isExclusive {
+			affected = append(affected, previous.source)
 		}
 		holder.bytes[i] = lock
 	}
@@ -272,11 +275,15 @@ func canLockRange(owner rangeOwner, lock byteLock, bytes []int) bool {
 
 func (f *openFile) updateFcntlUse() {
 	f.fcntlUse = fcntlSharedOrUnlocked
-	for _, holder := range f.file.ranges {
-		if slices.Contains(holder.bytes[:], byteLock{isExclusive: true, source: f}) {
-			f.fcntlUse = fcntlExclusive
-		}
+	if f.hasExclusiveRange() {
+		f.fcntlUse = fcntlExclusive
 	}
+}
+
+func (f *openFile) hasExclusiveRange() bool {
+	return slices.ContainsFunc(f.file.ranges, func(holder *rangeHolder) bool {
+		return slices.Contains(holder.bytes[:], byteLock{isExclusive: true, source: f})
+	})
 }
 
 func (f *file) findRanges(owner rangeOwner) *rangeHolder {

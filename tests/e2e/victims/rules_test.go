@@ -138,6 +138,7 @@ func (v verdict) findVictims(files ...string) processSet {
 var (
 	errWhichGrant   = errors.New("a child without the descriptor started between a grant and a conversion")
 	errSavedOutput  = errors.New("the opener has moved its standard output to another descriptor")
+	errOpenedTwice  = errors.New("a process has passed on its own open of a file, and kept an inherited one")
 	errChainedDeath = errors.New("the outcome depends on which victim dies first")
 	errWaiterDies   = errors.New("a victim is waiting, and could be granted the lock before it dies")
 )
@@ -161,6 +162,9 @@ func (m *model) checkIsDecided(l loss) error {
 		isPlainOutput := !f.isAlias && !f.isFlocked && !f.isReadable && f.fcntlUse == fcntlUnused
 		if isPlainOutput && f.wasRedirection && f.isWritten && v.isRequest(f) {
 			return errSavedOutput
+		}
+		if f.isConfusableWithInherited() {
+			return errOpenedTwice
 		}
 	}
 
@@ -187,4 +191,15 @@ func (m *model) hasLock(name string) bool {
 	target := m.files[name]
 	isLocked := func(f *openFile) bool { return f.file == target && f.isLocked() }
 	return target != nil && (len(target.ranges) > 0 || slices.ContainsFunc(m.openFiles, isLocked))
+}
+
+// isConfusableWithInherited reports whether f's opener has closed it, but has inherited another open of
+// the same file. Linux does not show which of the two is left, and the manual says so.
+func (f *openFile) isConfusableWithInherited() bool {
+	hasInherited := false
+	for _, d := range f.opener.descriptors {
+		isAlike := d.file == f.file && d.isReadable == f.isReadable && d.isWritable == f.isWritable
+		hasInherited = hasInherited || (isAlike && d.opener != f.opener)
+	}
+	return hasInherited && f.isClosedByOpener
 }
