@@ -38,8 +38,8 @@ func (f *FS) guardedHandle(id uint64) *handle {
 	return nil
 }
 
-// Open adds a descriptor to the fence table before any process has it. It skips background opens, whose
-// programs must watch the descriptor to learn of the grant.
+// Open adds a descriptor to the fence table before any process has it. It skips background opens,
+// whose programs must watch the descriptor to learn of the grant.
 func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if err := g.checkOpen(in); err != nil {
 		return status(err, lockCall)
@@ -288,8 +288,9 @@ func (f *FS) NotePriorityPoll(fh uint64, thread uint32) {
 	}
 }
 
-// guardImportedHandles adds the descriptors to the fence table that a daemon without the default fence has
-// handed over. That daemon did not record who listens, so only flock(2) users are terminated.
+// guardImportedHandles adds the descriptors to the fence table that a daemon without the default
+// fence has handed over. That daemon did not record who listens, so only flock(2) users are
+// terminated.
 func (f *FS) guardImportedHandles() {
 	if !f.host.HasDefaultFence() {
 		return

@@ -33,8 +33,8 @@ func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 // maxVictimsText keeps user.lockfs.victims within the 64 KiB that an attribute may have.
 const maxVictimsText = 48 << 10
 
-// describeVictims returns the value of user.lockfs.victims. It has a line for each host that was asked,
-// followed by one for each process that this host would terminate:
+// describeVictims returns the value of user.lockfs.victims. It has a line for each host that was
+// asked, followed by one for each process that this host would terminate:
 //
 //	host name=host2 time=2027-01-31T03:00:00.000000Z terminating=1 omitted=7
 //	process pid=4711 comm=backup lost=1

@@ -114,8 +114,8 @@ func isOnlyUnderDefaultFence(l *Lock) bool {
 }
 
 // addIfTerminated adds a resource's locks if the default fence would terminate a process for them.
-// Only its search can tell a lock from a server's redirected output, or recognize an interactive shell.
-// It must be called without the mutex.
+// Only its search can tell a lock from a server's redirected output, or recognize an interactive
+// shell. It must be called without the mutex.
 func (d *drain) addIfTerminated(list *DrainList, ino uint64, entries []DrainEntry) {
 	var victim uint32
 	if list.Count < maxDrainEntries { // beyond that, a search would only make the count more exact

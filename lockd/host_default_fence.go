@@ -95,8 +95,8 @@ func (h *Host) ForgetDescriptor(l *Lock) {
 	h.holders.RemoveFile(&l.records)
 }
 
-// guardLock brings the fence table up to date after l's mode or persistence has changed. A persistent lock
-// outlives a loss, so it has no next holder to protect.
+// guardLock brings the fence table up to date after l's mode or persistence has changed. A
+// persistent lock outlives a loss, so it has no next holder to protect.
 func (h *Host) guardLock(l *Lock) {
 	if l.records.File() == nil || l.Mode() == queue.None {
 		return

@@ -1,5 +1,6 @@
-// Package fencetable is the shared memory in which a daemon lists its open files and the locks that are
-// held through them. The guard of the default fence reads it to find the processes to terminate.
+// Package fencetable is the shared memory in which a daemon lists its open files and the locks that
+// are held through them. The guard of the default fence reads it to find the processes to
+// terminate.
 //
 //	daemon ── files, grants, the lease ──► fence table ◄── reads when it must act ── guard
 //

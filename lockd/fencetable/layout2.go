@@ -15,7 +15,8 @@ const (
 	layout2SlotSize = 104
 )
 
-// Layout2File is a File as version 0.13 has it. Neither the names nor the order of its fields may change.
+// Layout2File is a File as version 0.13 has it. Neither the names nor the order of its fields may
+// change.
 type Layout2File struct {
 	ID                            FileID
 	UID, Opener, Requester, Group uint32

@@ -146,7 +146,8 @@ var causeTexts = [...]string{
 
 func (c Cause) String() string { return causeTexts[c] }
 
-// A Record is a File, a Grant or a Victim in shared memory. The daemon may change Data under its mutex.
+// A Record is a File, a Grant or a Victim in shared memory. The daemon may change Data under its
+// mutex.
 type Record[T Data] struct {
 	// state has the flags in its low half. The high half counts the uses of the slot, so that the
 	// guard never mistakes a later record for the one that it has read.

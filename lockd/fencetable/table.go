@@ -62,8 +62,8 @@ type Table struct {
 	free   []*slot
 }
 
-// Create turns an empty file into a fence table. The file should be in memory, so that no store waits for
-// a disk.
+// Create turns an empty file into a fence table. The file should be in memory, so that no store
+// waits for a disk.
 func Create(file *os.File) (*Table, error) {
 	t := &Table{file: file, slotSize: slotSize}
 	if err := t.grow(); err != nil {

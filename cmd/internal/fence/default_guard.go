@@ -35,8 +35,8 @@ type defaultGuard struct {
 
 var _ lockd.DefaultGuard = (*Client)(nil)
 
-// EnableDefaultFence creates the fence table, given the session TTL. It must be called before the client is
-// passed to a lock manager.
+// EnableDefaultFence creates the fence table, given the session TTL. It must be called before the
+// client is passed to a lock manager.
 func (c *Client) EnableDefaultFence(sessionTTL time.Duration) error {
 	if c.unsupportedErr == errOtherProc {
 		return fmt.Errorf("%w, or pass --default-fence=false", errOtherProc)

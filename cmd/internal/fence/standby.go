@@ -178,8 +178,8 @@ func claimTable(file *os.File, name tableName) (*fencetable.Table, error) {
 	return table, nil
 }
 
-// deathCheckInterval is how often a standby looks whether a daemon has been killed and cannot exit. The
-// kernel reports only the end of its last thread.
+// deathCheckInterval is how often a standby looks whether a daemon has been killed and cannot exit.
+// The kernel reports only the end of its last thread.
 const deathCheckInterval = 200 * time.Millisecond
 
 // awaitAbandoned waits for the flock(2) of a fence table, and helps its daemon to die.

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// abortMountsIfDying aborts the FUSE connections of a daemon that has been killed, but has threads left.
-// It returns how many it has aborted.
+// abortMountsIfDying aborts the FUSE connections of a daemon that has been killed, but has threads
+// left. It returns how many it has aborted.
 func abortMountsIfDying(pid int) int {
 	if !isDying(pid) {
 		return 0
@@ -69,7 +69,8 @@ func writeAbortFile(path string) error {
 	return os.WriteFile(fmt.Sprint("/proc/self/fd/", fd), []byte("1"), 0)
 }
 
-// isAbortFile checks the cached mode first, because statfs(2) would hang on a lock with the name abort.
+// isAbortFile checks the cached mode first, because statfs(2) would hang on a lock with the name
+// abort.
 func isAbortFile(fd int) bool {
 	var file unix.Statx_t
 	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MODE, &file)

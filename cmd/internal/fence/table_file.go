@@ -28,8 +28,9 @@ type tableFile struct {
 	path   string // empty if the file has no name
 }
 
-// createTable returns a fence table in a file without a name, so that a reload that fails leaves nothing
-// behind. If /dev/shm is missing or full, it uses anonymous memory, which the next daemon cannot find.
+// createTable returns a fence table in a file without a name, so that a reload that fails leaves
+// nothing behind. If /dev/shm is missing or full, it uses anonymous memory, which the next daemon
+// cannot find.
 func createTable(dataDir string) (*tableFile, *fencetable.Table, error) {
 	prefix, err := findTablePrefix(dataDir)
 	if err != nil {
@@ -57,8 +58,8 @@ func (f *tableFile) create(fd int, err error) (*fencetable.Table, error) {
 	return r, err
 }
 
-// retireOthers retires the fence table of the daemon that this one has taken over from. That daemon does
-// so too, but may be killed first.
+// retireOthers retires the fence table of the daemon that this one has taken over from. That daemon
+// does so too, but may be killed first.
 func (f *tableFile) retireOthers() {
 	paths, _ := filepath.Glob(f.prefix + "*") // the pattern is valid
 	for _, path := range paths {
@@ -74,7 +75,8 @@ func (f *tableFile) retireOthers() {
 	}
 }
 
-// openOwnFile opens a fence table. It returns nil if the file is gone, or another user could have written it.
+// openOwnFile opens a fence table. It returns nil if the file is gone, or another user could have
+// written it.
 func openOwnFile(path string) (file *os.File, modified time.Time) {
 	file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -148,8 +150,8 @@ func (g *defaultGuard) readFormerTable(path string) error {
 	return nil
 }
 
-// awaitGuard waits until a fence table's guard and standbys have finished, or have had all the time that
-// they may take.
+// awaitGuard waits until a fence table's guard and standbys have finished, or have had all the time
+// that they may take.
 func awaitGuard(file *os.File, former *fencetable.Table) {
 	_, ttl := former.Lease()
 	for began := time.Now(); !former.IsRetired.Load() && time.Since(began) < ttl/2; time.Sleep(5 * time.Millisecond) {
@@ -159,7 +161,8 @@ func awaitGuard(file *os.File, former *fencetable.Table) {
 	}
 }
 
-// findRunningHolders returns a fence table's grants whose file some process still has open, and those files.
+// findRunningHolders returns a fence table's grants whose file some process still has open, and
+// those files.
 func findRunningHolders(former *fencetable.Table) (grants []fencetable.Copy[fencetable.Grant], inUse map[fencetable.FileID]bool) {
 	var all []fencetable.Copy[fencetable.Grant]
 	var files []fencetable.FileID

@@ -1,5 +1,5 @@
-// This file adapts `lockfs run` to a daemon that cannot see or signal it, and that therefore refuses an
-// exclusive lock to anybody who does not listen for its loss.
+// This file adapts `lockfs run` to a daemon that cannot see or signal it, and that therefore
+// refuses an exclusive lock to anybody who does not listen for its loss.
 
 package run
 
@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lease"
 )
 
-// announceListener tells the daemon that this process is going to watch the lock. A request by flock(2)
-// or fcntl(2) does not say that by itself.
+// announceListener tells the daemon that this process is going to watch the lock. A request by
+// flock(2) or fcntl(2) does not say that by itself.
 func announceListener(fd int) {
 	_, _ = lease.Read(fd, 0) // on error, the request fails too
 }
@@ -22,7 +22,8 @@ func (o *options) needsDefaultFence() bool {
 	return o.requestedMode().Writes() && !o.unlock && !o.isPersistent() && !o.isAdoption() && o.onLoss != 0
 }
 
-// checkUnsupervised refuses to lock path for processes that neither `lockfs run` nor the daemon could stop.
+// checkUnsupervised refuses to lock path for processes that neither `lockfs run` nor the daemon
+// could stop.
 func (o *options) checkUnsupervised(name, path string) error {
 	if !o.needsDefaultFence() {
 		return nil

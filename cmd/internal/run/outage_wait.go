@@ -26,7 +26,8 @@ import (
 // quorum or the end of a drain, and up to outageRetryTimeout for the daemon.
 //
 // It does not wait for a daemon that was already down, draining or shutting down at the first
-// attempt. During a system shutdown, that wait would stall any service whose stop command takes a lock.
+// attempt. During a system shutdown, that wait would stall any service whose stop command takes a
+// lock.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	if !o.isAdoption() && !o.resolvesInTime(path) {
 		return o.waitFlags.Error(o.commandName, path, errNoResponse)

@@ -1,6 +1,6 @@
 // This file is the daemon's part of the default fence, which terminates a holder that cannot notice
-// that its lock is lost. It keeps the fence table up to date, and decides what a loss means for a holder.
-// The guard finds and terminates the processes.
+// that its lock is lost. It keeps the fence table up to date, and decides what a loss means for a
+// holder. The guard finds and terminates the processes.
 
 package holders
 
@@ -241,9 +241,9 @@ func (r *Registry) LoseGrant(e *Entry, cause fencetable.Cause) (due *GrantRecord
 	return grant
 }
 
-// isOpenerListening saves a call to the guard for most locks of the packages. An opener that has closed
-// no descriptor has not exited, so its PID is still its own. Any other listener's start time must be
-// checked, which can block, and so is left to the guard.
+// isOpenerListening saves a call to the guard for most locks of the packages. An opener that has
+// closed no descriptor has not exited, so its PID is still its own. Any other listener's start time
+// must be checked, which can block, and so is left to the guard.
 func isOpenerListening(file *FileRecord) bool {
 	isOpener := func(p fencetable.Process) bool { return p.PID == file.Data.Opener }
 	return !file.Flags().Has(fencetable.OpenerClosed) && file.Data.Listeners.Any(isOpener)

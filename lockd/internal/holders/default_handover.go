@@ -1,4 +1,5 @@
-// This file carries the fence table over a reload. Each daemon has a fence table and a guard of its own.
+// This file carries the fence table over a reload. Each daemon has a fence table and a guard of its
+// own.
 
 package holders
 

@@ -38,7 +38,8 @@ func (r *Registry) HasGuardedRanges() bool {
 	return false
 }
 
-// HasExclusiveRange reports whether an owner has an exclusive range, or has lost one without unlocking it.
+// HasExclusiveRange reports whether an owner has an exclusive range, or has lost one without
+// unlocking it.
 func (r *Registry) HasExclusiveRange(key RangeOwner) bool {
 	r.host.AssertHeld()
 	return r.writers[key] != nil

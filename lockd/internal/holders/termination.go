@@ -151,7 +151,8 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 	}
 }
 
-// awaitNotice gives a holder that the guard has spared the time that it has asked for with NoticeGrace.
+// awaitNotice gives a holder that the guard has spared the time that it has asked for with
+// NoticeGrace.
 func (r *Registry) awaitNotice(t *Termination) {
 	if t.grace != NoticeGrace {
 		return

@@ -127,7 +127,8 @@ for n in itertools.count():
     if n == 10: print("busy", flush=True)`
 
 // While clients change one directory through two mounts, the daemon is usually waiting for that
-// directory's lock in the kernel. If it is killed then, it cannot exit until somebody aborts the mount.
+// directory's lock in the kernel. If it is killed then, it cannot exit until somebody aborts the
+// mount.
 func TestStandbyAbortsTheMountsOfADaemonThatCannotDie(t *testing.T) {
 	t.Parallel()
 	fixture.NeedPrograms(t, "python3")

@@ -13,8 +13,8 @@ import (
 // optOut is the part of each report that says how to avoid the termination.
 const optOut = "to opt out, set user.lockfs.fence=none on the file, or pass --default-fence=false to the daemon"
 
-// A victimList names the processes that a sweep terminates, before they get a signal: in the log and the
-// history for people, and in the fence table for a guard that has to finish the sweep.
+// A victimList names the processes that a sweep terminates, before they get a signal: in the log
+// and the history for people, and in the fence table for a guard that has to finish the sweep.
 type victimList struct {
 	guard   *defaultGuard
 	grantOf map[int]*dueGrant // by PID, for the holders and for the processes that have been named
@@ -68,7 +68,8 @@ func (l *victimList) name(members []kill.Member, grants []*dueGrant) {
 	}
 }
 
-// findGrant returns the grant of a process or of its parent. An orphan has neither, and gets the fallback.
+// findGrant returns the grant of a process or of its parent. An orphan has neither, and gets the
+// fallback.
 func (l *victimList) findGrant(m kill.Member, fallback *dueGrant) *dueGrant {
 	grant := l.grantOf[m.PID]
 	if grant == nil {

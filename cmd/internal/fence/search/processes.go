@@ -60,9 +60,9 @@ func (p *processes) mayHaveStartedBefore(pid uint32, t time.Duration) bool {
 
 var shellNames = []string{"ash", "bash", "csh", "dash", "fish", "ksh", "ksh93", "mksh", "sh", "tcsh", "yash", "zsh"}
 
-// isInteractiveShell recognizes a shell that somebody types into. It has a terminal and no -c, survives
-// SIGTERM, and ignores SIGTTOU in order to control the terminal. Its jobs get the defaults back. A
-// command substitution inherits the ignored SIGTTOU, but has no process group of its own.
+// isInteractiveShell recognizes a shell that somebody types into. It has a terminal and no -c,
+// survives SIGTERM, and ignores SIGTTOU in order to control the terminal. Its jobs get the defaults
+// back. A command substitution inherits the ignored SIGTTOU, but has no process group of its own.
 func (p *processes) isInteractiveShell(pid uint32) bool {
 	l := p.lineageOf(pid)
 	if l == nil || !l.HasTerminal || !l.Ignores(unix.SIGTTOU) {

@@ -56,8 +56,8 @@ func (q *Query) Run() []Targets {
 		return all
 	}
 
-	// A descriptor is in the fence table before a process has it. Reading the fence table after /proc therefore
-	// accounts for every descriptor that is still open afterwards.
+	// A descriptor is in the fence table before a process has it. Reading the fence table after /proc
+	// therefore accounts for every descriptor that is still open afterwards.
 	s.readReferences(inodes)
 	s.readFiles(inodes)
 	descriptions := s.matchAll(inodes)
