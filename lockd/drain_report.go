@@ -20,6 +20,9 @@ type DrainReport struct {
 	Holders DrainList
 	// Survivors hold keyed locks, as `lockfs run --max-outage` does, and so outlast a restart.
 	Survivors DrainList
+	// Writers have a PW or EX lock that the drain does not wait for, such as an open log. A stop
+	// discards what they have not committed.
+	Writers DrainList
 	// Members are registered on this host. A drain does not affect them.
 	Members DrainList
 }
@@ -66,7 +69,14 @@ func (d *drain) report() (r DrainReport) {
 	d.mu.Unlock()
 
 	for ino, entries := range uncertain {
-		d.addIfTerminated(&r.Holders, ino, entries)
+		if d.addIfTerminated(&r.Holders, ino, entries) {
+			continue
+		}
+		for _, e := range entries {
+			if e.Mode.Writes() {
+				r.Writers.add(e)
+			}
+		}
 	}
 	d.mu.Lock()
 	if r.Holders.Count == 0 && d.admissions != admissions { // it came during the search
@@ -82,6 +92,7 @@ func (d *drain) report() (r DrainReport) {
 	}
 	d.describe(r.Holders.Entries)
 	d.describe(r.Survivors.Entries)
+	d.describe(r.Writers.Entries)
 	d.describe(r.Members.Entries)
 	return r
 }
@@ -104,6 +115,8 @@ func (d *drain) addLocks(r *DrainReport) (uncertain map[uint64][]DrainEntry) {
 			e.Mode = w.mode
 			e.IsWaiting = true
 			r.Holders.add(e)
+		case l.Mode().Writes() && l.isHeldByProgram():
+			r.Writers.add(e)
 		}
 	}
 	return uncertain
@@ -116,13 +129,13 @@ func isOnlyUnderDefaultFence(l *Lock) bool {
 // addIfTerminated adds a resource's locks if the default fence would terminate a process for them.
 // Only its search can tell a lock from a server's redirected output, or recognize an interactive
 // shell. It must be called without the mutex.
-func (d *drain) addIfTerminated(list *DrainList, ino uint64, entries []DrainEntry) {
+func (d *drain) addIfTerminated(list *DrainList, ino uint64, entries []DrainEntry) (isAdded bool) {
 	var victim uint32
 	if list.Count < maxDrainEntries { // beyond that, a search would only make the count more exact
 		victims := d.holders.FindVictims(ino).Processes
 		i := slices.IndexFunc(victims, func(v Victim) bool { return !v.IsLost })
 		if i < 0 {
-			return
+			return false
 		}
 		victim = victims[i].PID
 	}
@@ -130,6 +143,7 @@ func (d *drain) addIfTerminated(list *DrainList, ino uint64, entries []DrainEntr
 		e.victim = victim
 		list.add(e)
 	}
+	return true
 }
 
 func (d *drain) addRanges(r *DrainReport) {

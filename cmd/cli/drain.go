@@ -128,6 +128,7 @@ func (d *drainer) drain(waiting run.WaitFlags) error {
 		case !report.IsDraining:
 			return &exit.Error{Op: "drain", What: "not drained, because a restart or lockfs drain --end has ended the drain", Code: exit.Busy}
 		case isEmpty && wasEmpty:
+			d.printer.printList("these files stay open for writing, and a stop discards what has not been committed:", report.Writers)
 			output.Linef(d.printer.out, "%s is drained", d.printer.host)
 			return nil
 		case isEmpty:

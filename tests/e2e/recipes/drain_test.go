@@ -167,7 +167,8 @@ func TestDrainDoesNotWaitForThoseWhomAStopSpares(t *testing.T) {
 	term.awaitOutput("outage", "started")
 
 	term.await("lockfs drain -n") // once the logs have been written to
-	mustContain(t, term.run("lockfs drain"), "lockfs maintenance", "/web/a is registered", "--max-outage", "/long is held", "is drained")
+	mustContain(t, term.run("lockfs drain"), "lockfs maintenance", "/web/a is registered", "--max-outage", "/long is held",
+		"stay open for writing", "/log is held PW", "is drained")
 	term.run("grep 'name=a .* token=' /locks/web/.lock@nl,values | grep -v away=")
 	term.run("lockfs hold --extend /locks/paused --for 2h && lockfs hold --release /locks/paused")
 	term.run("touch proceed")
