@@ -71,7 +71,7 @@ the command is dead: it frees the lock even without a response.`,
 			printUnlocked(cmd.OutOrStdout(), r)
 			return nil
 		}
-		expected := r.findVictims()
+		expected := r.expectVictims()
 		defer r.reportTerminations(cmd.ErrOrStderr(), expected)
 		return r.revokeLocks(cmd, chosen, newHeirFinder(held, chosen), *force)
 	}

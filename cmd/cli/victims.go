@@ -14,10 +14,13 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// findVictims returns the hosts that would terminate a process if the resource's own locks were lost.
+// findVictims returns the hosts that would terminate a process if the resource's own locks were lost,
+// and those that do not tell.
 func (r resource) findVictims() []control.HostVictims {
 	hosts := control.FindVictims(r.mount.PathInMount(r.path))
-	return slices.DeleteFunc(hosts, func(h control.HostVictims) bool { return len(h.Processes)+h.Omitted == 0 && !h.IsTerminating })
+	return slices.DeleteFunc(hosts, func(h control.HostVictims) bool {
+		return len(h.Processes)+h.Omitted == 0 && !h.IsTerminating && !h.Time.IsZero()
+	})
 }
 
 // listVictims names those of a host's processes that have lost their lock already, or the others.
@@ -46,11 +49,23 @@ func printVictims(w io.Writer, hosts []control.HostVictims) {
 	}
 }
 
+// expectVictims is findVictims before a revocation. For a host that does not tell its time, it uses ours.
+func (r resource) expectVictims() []control.HostVictims {
+	began := time.Now()
+	hosts := r.findVictims()
+	for i := range hosts {
+		if hosts[i].Time.IsZero() {
+			hosts[i].Time = began
+		}
+	}
+	return hosts
+}
+
 // terminationInterval is the delay between two looks at a termination that is in progress.
 const terminationInterval = 100 * time.Millisecond
 
 // reportTerminations waits until the default fence has finished with the locks that were revoked, and
-// names its victims. The argument is the result of findVictims before the revocation.
+// names its victims. The argument is the result of expectVictims.
 func (r resource) reportTerminations(w io.Writer, expected []control.HostVictims) {
 	if len(expected) == 0 {
 		return

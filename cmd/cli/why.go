@@ -63,7 +63,7 @@ hosts than the holder's can tell that only for a PW or EX lock on the file PATH.
 			for i := range r.Held {
 				r.mount.ProbeLoss(&r.Held[i])
 			}
-			r.Victims = about.findVictims()
+			r.Victims = slices.DeleteFunc(about.findVictims(), func(h control.HostVictims) bool { return len(h.Processes) == 0 })
 		}
 
 		isFree := r.isFree()

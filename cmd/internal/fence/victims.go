@@ -48,6 +48,7 @@ func (g *defaultGuard) listVictims(grants []fencetable.Copy[fencetable.Grant], i
 	defer tree.Close()
 	for i, targets := range query.Run() {
 		tree.Add(grants[i].Data, targets.Holders)
+		tree.IncludesShells = tree.IncludesShells || targets.IsSupervised
 	}
 	tree.SpareDescendants()
 	for _, m := range tree.List() {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -41,6 +42,8 @@ func (o *options) reportHeirs(h acquiredLock, command string) {
 	consequence := "they are terminated if it is lost, as in an outage or a restart of the daemon"
 	if o.onLoss == 0 || o.isPersistent() {
 		consequence = "it stays locked while they run"
+	} else if control.FenceRefusal(h.path) != "" {
+		consequence = "the daemon cannot stop them, so if it is lost, they keep running next to the next holder"
 	}
 	output.Linef(supervise.Stderr, "lockfs: run %s: %s has exited, but these processes keep the lock: %s; %s; pass -o so that they do not inherit it",
 		h.path, command, list, consequence)

@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 )
 
 // listenerName is the process name of the listener, a helper that detects signals sent to a whole
@@ -64,6 +66,7 @@ func listen() {
 	go supervisor.sendSignals(signals)
 	setProcessName(listenerName)
 	closeInheritedFiles()
+	kill.DeclareMonitor() // it does no work under the lock
 	<-supervisor.receive()
 }
 

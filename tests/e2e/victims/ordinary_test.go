@@ -74,6 +74,7 @@ var ordinaryPrograms = []struct {
 	{"bash-ic-on-terminal", terminated, `sleep 1000 | $TERMINAL 'flock $F bash --norc -ic "$LOOP"'`},
 	{"bash-i-without-terminal", terminated, `echo "exec 9<>$F; $LOOP" | setsid bash --norc -i`},
 	{"bash-on-terminal", spared, `{ echo 'exec 9<>$F; echo $$ >$OUT'; sleep 1000; } | $TERMINAL 'exec bash --norc'`},
+	{"busybox-on-terminal", spared, `{ echo 'exec 9<>$F; echo $$ >$OUT'; sleep 1000; } | $TERMINAL 'exec busybox sh'`},
 	{"zsh-on-terminal", spared, `{ echo 'exec 9<>$F; echo $$ >$OUT'; sleep 1000; } | $TERMINAL 'exec zsh -f'`},
 
 	// Services.

@@ -69,10 +69,16 @@ func (p *processes) isInteractiveShell(pid uint32) bool {
 		return false
 	}
 	survivesTerm := l.Ignores(unix.SIGTERM) || l.Catches(unix.SIGTERM)
-	if !survivesTerm || !slices.Contains(shellNames, process.Comm(pid)) {
+	name := process.Comm(pid)
+	if !survivesTerm || (name != "busybox" && !slices.Contains(shellNames, name)) {
 		return false
 	}
-	if hasCommandOption(callUnlessStuck(p, pid, pid, func() string { return process.Cmdline(pid) })) {
+	commandLine := callUnlessStuck(p, pid, pid, func() string { return process.Cmdline(pid) })
+	if name == "busybox" { // its first argument is the program
+		_, commandLine, _ = strings.Cut(commandLine, " ")
+		name, _, _ = strings.Cut(commandLine, " ")
+	}
+	if !slices.Contains(shellNames, name) || hasCommandOption(commandLine) {
 		return false
 	}
 	if group, _ := unix.Getpgid(int(pid)); group == int(pid) {

@@ -12,6 +12,9 @@ import (
 // started since. The caller must close it.
 type VictimTree struct {
 	kill.Tree
+	// IncludesShells means that interactive shells are not spared, as under `lockfs run`.
+	IncludesShells bool
+
 	exempt []int                           // whatever their ancestry
 	roots  map[Holder]*kill.Process        // nil for a process that had exited
 	since  map[*kill.Process]time.Duration // when each root got its first lock
@@ -70,7 +73,7 @@ func (t *VictimTree) SpareDescendants() {
 	everybody := kill.Tree{Roots: t.Roots}
 	defer everybody.Close()
 	for _, pid := range everybody.Members() {
-		if !isHolder[pid] && p.isInteractiveShell(uint32(pid)) {
+		if !t.IncludesShells && !isHolder[pid] && p.isInteractiveShell(uint32(pid)) {
 			spared = append(spared, pid)
 		}
 	}
