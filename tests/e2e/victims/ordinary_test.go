@@ -115,8 +115,9 @@ func TestOrdinaryProgramsEndAsTheRulesSay(t *testing.T) {
 	fixture.NeedPrograms(t, "busybox", "dash", "ksh", "nginx", "python3", "script", "setfattr", "vim", "zsh")
 	for name, cause := range map[string]func(*harness.Daemon, *harness.Shell){
 		"revoked": func(_ *harness.Daemon, sh *harness.Shell) {
-			sh.MustRun(`find $M/.lockfs/held -type f >$T/held || true # python-buffers comes and goes
-				xargs -a $T/held -n 1 -P 0 rm -f &`)
+			// Unlike rm(1), lockfs revoke follows a lock whose listed name changes to that of its heir.
+			sh.MustRun(`(cd $M/.lockfs/held; find . -type f -printf "$M/%h\n") | sort -u >$T/held # python-buffers comes and goes
+				xargs -a $T/held -n 1 -P 0 $BIN revoke --all &>$T/revoked &`)
 		},
 		"daemon stops":  func(d *harness.Daemon, _ *harness.Shell) { d.Terminate() },
 		"daemon killed": func(d *harness.Daemon, _ *harness.Shell) { d.Signal(syscall.SIGKILL) },
