@@ -59,7 +59,7 @@ func TestRoutineRestartKillsNobody(t *testing.T) {
 	d, term := startDrainHost(t, "--drain", "0s") // so a restart alone would kill both jobs
 	term.install("sudo", "#!/bin/sh\nexec \"$@\"")
 	term.install("systemctl", fmt.Sprintf("#!/bin/sh\n[ \"$*\" = 'restart lockfs' ] && kill %d", d.PID()))
-	term.start("run", "exec lockfs run /locks/backup -- job sh -c '! flock /locks/step true'")
+	term.start("run", "exec lockfs run /locks/backup -- job lockfs run /locks/step -- true")
 	term.start("flock", "exec flock /locks/report job flock /locks/other-step true")
 	term.awaitOutput("run", "started")
 	term.awaitOutput("flock", "started")
@@ -160,7 +160,7 @@ func TestDrainDoesNotWaitForThoseWhomAStopSpares(t *testing.T) {
 	_, term := startDrainHost(t)
 	term.start("log", "exec job true >>/locks/log")
 	term.start("server", "exec job true >/locks/server-log")
-	term.start("outage", "exec lockfs run --max-outage 5m /locks/long -- job lockfs run /locks/step -- true")
+	term.start("outage", "exec lockfs run --max-outage 5m /locks/long -- job sh -c '! flock /locks/step true'")
 	term.start("member", "exec lockfs register /locks/web/a 1")
 	term.run("lockfs hold /locks/paused --for 1h")
 	term.await("lockfs ls /locks/log | grep -q PW && lockfs ls /locks/server-log | grep -q PW && lockfs services /locks/web | grep -qw a")
