@@ -59,9 +59,18 @@ func (h *Host) RecordClose(l *Lock, thread uint32) {
 	if file == nil {
 		return
 	}
-	isOpener := thread == l.Opener || file.Data.Opener == 0 || process.Tgid(thread) == file.Data.Opener
+	closer := file.Data.Opener
+	if thread != l.Opener {
+		closer = process.Tgid(thread)
+	}
+	isOpener := closer == file.Data.Opener || file.Data.Opener == 0
 	if isOpener {
 		file.Set(fencetable.OpenerClosed)
+	}
+	if !file.Data.Listeners.IsEmpty() {
+		h.mu.Lock()
+		file.Data.Listeners.NoteClose(closer)
+		h.mu.Unlock()
 	}
 	now := boottime.Now()
 	file.Data.ClosedAt = now
@@ -178,12 +187,7 @@ func (h *Host) HasListener(l *Lock) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	file := l.records.File()
-	return file != nil && file.Data.Listeners.Any(func(p fencetable.Process) bool {
-		if process.InOtherNamespace(p.PID) {
-			return p.SeenAt > file.Data.ClosedAt
-		}
-		return process.Exists(p.PID)
-	})
+	return file != nil && file.Data.Listeners.Any(func(p fencetable.Listener) bool { return p.HasStayed || process.Exists(p.PID) })
 }
 
 // CheckReach returns ErrCannotFence, and logs the remedy, if the default fence applies to an exclusive

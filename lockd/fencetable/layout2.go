@@ -45,7 +45,7 @@ func (f File) Layout2() Layout2File {
 	}
 	old.Watchers[0] = f.Listeners[0].PID
 	old.WatchedAt = f.Listeners[0].SeenAt
-	var latest Process
+	var latest Listener
 	for _, listener := range f.Listeners[1:] {
 		if listener.SeenAt > latest.SeenAt {
 			latest = listener
@@ -65,7 +65,7 @@ func (old Layout2File) File() File {
 	for i, pid := range old.Watchers {
 		isUnseen := i == 0 && old.Opener == 0
 		if pid != 0 || isUnseen {
-			f.Listeners[i] = Process{PID: pid, SeenAt: old.WatchedAt}
+			f.Listeners[i] = Listener{PID: pid, SeenAt: old.WatchedAt}
 		}
 	}
 	return f

@@ -10,7 +10,7 @@ func TestLaterListenerDoesNotVouchForAReusedPID(t *testing.T) {
 	isRunning := func(uint32) bool { return true }
 	l.Add(10, time.Second, isRunning)
 	l.Add(20, time.Minute, isRunning)
-	if l.Any(func(p Process) bool { return p.PID == 10 && p.SeenAt > time.Second }) {
+	if l.Any(func(p Listener) bool { return p.PID == 10 && p.SeenAt > time.Second }) {
 		t.Errorf("listeners = %v, want the first with its own time", l)
 	}
 }
@@ -22,7 +22,7 @@ func TestListenersThatHaveExitedMakeRoom(t *testing.T) {
 		l.Add(pid, time.Second, isRunning)
 	}
 	for _, pid := range []uint32{100, 200, 300, 350} {
-		if !l.Any(func(p Process) bool { return p.PID == pid }) {
+		if !l.Any(func(p Listener) bool { return p.PID == pid }) {
 			t.Errorf("listeners = %v, want %d among them", l, pid)
 		}
 	}

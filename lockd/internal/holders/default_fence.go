@@ -211,7 +211,7 @@ func (r *Registry) LoseGrant(e *Entry, cause fencetable.Cause) (due *GrantRecord
 		return r.EndGrant(e)
 	}
 	hasPromised := file.Flags().Has(fencetable.Promised) && !grant.Flags().Has(fencetable.Ranges)
-	if !hasPromised && isOpenerListening(file) {
+	if !hasPromised && hasListenerForSure(file) {
 		return r.EndGrant(e)
 	}
 	isSupervised := hasPromised && mayHaveListener(file)
@@ -241,17 +241,20 @@ func (r *Registry) LoseGrant(e *Entry, cause fencetable.Cause) (due *GrantRecord
 	return grant
 }
 
-// isOpenerListening saves a call to the guard for most locks of the packages. An opener that has
-// closed no descriptor has not exited, so its PID is still its own. Any other listener's start time
+// hasListenerForSure decides at the time of the loss, because a listener may exit as soon as it is told.
+// One that has closed no descriptor has not exited, so its PID is still its own. Any other's start time
 // must be checked, which can block, and so is left to the guard.
-func isOpenerListening(file *FileRecord) bool {
-	isOpener := func(p fencetable.Process) bool { return p.PID == file.Data.Opener }
-	return !file.Flags().Has(fencetable.OpenerClosed) && file.Data.Listeners.Any(isOpener)
+func hasListenerForSure(file *FileRecord) bool {
+	hasOpenerStayed := !file.Flags().Has(fencetable.OpenerClosed) // all that version 0.13 hands over
+	return file.Data.Listeners.Any(func(p fencetable.Listener) bool {
+		hasStayed := p.HasStayed || (p.PID == file.Data.Opener && hasOpenerStayed)
+		return hasStayed && process.Exists(p.PID) // the kernel sends no FLUSH once the mount has ended
+	})
 }
 
 // mayHaveListener is also true if a listener's PID has been reused.
 func mayHaveListener(file *FileRecord) bool {
-	return file.Data.Listeners.Any(func(p fencetable.Process) bool { return process.Exists(p.PID) })
+	return file.Data.Listeners.Any(func(p fencetable.Listener) bool { return process.Exists(p.PID) })
 }
 
 // supervisorSlack is how long after its grace period `lockfs run` may still be killing its command.

@@ -108,7 +108,7 @@ func (s *search) isExempt(grant fencetable.Copy[fencetable.Grant], file fencetab
 }
 
 func (s *search) hasListener(file fencetable.File) bool {
-	return file.Listeners.Any(func(p fencetable.Process) bool { return s.mayHaveStartedBefore(p.PID, p.SeenAt) })
+	return file.Listeners.Any(func(p fencetable.Listener) bool { return s.mayHaveStartedBefore(p.PID, p.SeenAt) })
 }
 
 // readReferences finds the descriptors of the given inodes. It skips the processes that are too old
