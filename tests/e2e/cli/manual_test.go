@@ -182,6 +182,9 @@ func runPage(t *testing.T, p page) {
 			if !waitNotice.MatchString(shown(steps)) {
 				text = waitNotice.ReplaceAllString(text, "")
 			}
+			if !victimNotice.MatchString(shown(steps)) {
+				text = victimNotice.ReplaceAllString(text, "")
+			}
 			return strings.NewReplacer(d.point("lock"), "/locks", d.point("posix"), "/posix", d.point("dlmfs"), "/dlmfs", net, "127.0.0.").Replace(text)
 		})
 		if !ok {
@@ -271,3 +274,7 @@ func unmountBelow(t *testing.T, dir string) {
 		}
 	}
 }
+
+// victimNotice matches the lines in which why and revoke name the fence's victims. A page need not show
+// them, because the fence spares a reader's interactive shell, but not the one that types the page here.
+var victimNotice = regexp.MustCompile(`(?m)^(losing the lock would terminate|lockfs: revoke .*: the next holder starts after) .*\n`)
