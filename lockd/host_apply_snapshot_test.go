@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -253,5 +254,21 @@ func TestSnapshotDeliversSkippedSessionOpen(t *testing.T) {
 			t.Errorf("the state has %d sessions, want 1", n)
 		}
 		r.h.Release(r.lock(ino, queue.EX, 1))
+	})
+}
+
+func TestSnapshotGrantsNoRangeWhoseUnlockIsStillQueued(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		want := lockd.Range{Owner: 1, Write: true, Start: 0, End: 3, PID: 1}
+		r.lockRange(ino, want, false).mustEnd(nil)
+
+		r.m.SetOutcomeFunc(func([]byte) lockdtest.Outcome { return lockdtest.Drop })
+		r.h.DropRanges(ino, want.Owner)
+		again := r.lockRange(ino, want, true).mustWait()
+		close(again.cancel)
+		synctest.Wait()
+		r.m.Restore() // the owner still has its first range in this snapshot
+		again.mustEnd(lockd.ErrInterrupted)
 	})
 }
