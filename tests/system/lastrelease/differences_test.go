@@ -58,8 +58,54 @@ var differences = []difference{
 	},
 	{
 		test: "TestCommandBehavesAsUnderFlock", reason: "lockfs run names the processes that keep its lock",
-		file:         "tests/e2e/run/healthy_test.go",
-		replacements: map[string]string{"run $M/a -c '(read l <go; echo alive": "run -q $M/a -c '(read l <go; echo alive"},
+		file: "tests/e2e/run/healthy_test.go",
+		replacements: map[string]string{
+			"run $M/a -c '(read l <go; echo alive >done) &'; code":                        "run -q $M/a -c '(read l <go; echo alive >done) &'; code",
+			"run $M/a -c '(read l <go; echo alive >done) &'; $BIN revoke $M/a >/dev/null": "run -q $M/a -c '(read l <go; echo alive >done) &'; $BIN revoke $M/a &>/dev/null",
+		},
+	},
+	{
+		test: "TestScripts/why_job", reason: "why names the fence's victims",
+		file: "tests/e2e/cli/testdata/why_job.txtar",
+		replacements: map[string]string{
+			`sed -E "$names"' s/(host`: `sed -E "$names"' /^losing/d; s/(host`,
+		},
+	},
+	{
+		test: "TestScripts/why_stopped", reason: "why names the fence's victims",
+		file: "tests/e2e/cli/testdata/why_stopped.txtar",
+		replacements: map[string]string{
+			`grep -o '"stopped-holders.*' |`: `grep -o '"stopped-holders.*' | sed 's/,"victims".*/}/' |`,
+			`shadowed | sed 's/`:             `shadowed | sed '/^losing/d; s/`,
+		},
+	},
+	{
+		test: "TestScripts/look", reason: "why names the fence's victims",
+		file: "tests/e2e/cli/testdata/look.txtar",
+		replacements: map[string]string{
+			`lockfs why $M/db/orders | sed 's/host1`: `lockfs why $M/db/orders | sed '/^losing/d; s/host1`,
+		},
+	},
+	{
+		test: "TestScripts/crowd", reason: "why names the fence's victims",
+		file: "tests/e2e/cli/testdata/crowd.txtar",
+		replacements: map[string]string{
+			`plain() { sed -E 's`: `plain() { sed -E '/^losing/d; s`,
+		},
+	},
+	{
+		test: "TestScripts/hostile_names", reason: "revoke waits until the holder is dead",
+		file: "tests/e2e/cli/testdata/hostile_names.txtar",
+		replacements: map[string]string{
+			`kill -9 $holder $waiter'`: `kill -9 $holder $waiter 2>/dev/null'`,
+		},
+	},
+	{
+		test: "TestScripts/key_files_container", reason: "the default fence needs the /proc of the daemon's PID namespace",
+		file: "tests/e2e/cli/testdata/key_files_container.txtar",
+		replacements: map[string]string{
+			`lockfs mount --config`: `lockfs mount --default-fence=false --config`,
+		},
 	},
 	{
 		test: "TestLostLocks", reason: "a blocking first read waits for a quorum",
