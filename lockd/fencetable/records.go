@@ -205,6 +205,6 @@ func (s Seen[T]) Record() *Record[T] { return s.record }
 // may have kept a copy as a lock, which only a search can tell.
 func (f Flags) Spares(grant Flags) bool {
 	isOutput := f.Has(GuardsValue) && f.Has(Written) && !f.Has(OpenerClosed)
-	isRequest := grant.Has(Ranges) || !(isOutput || f.Has(Unasked))
+	isRequest := grant.Has(Ranges) || (!isOutput && !f.Has(Unasked))
 	return f.Has(IgnoresLoss) || !isRequest
 }

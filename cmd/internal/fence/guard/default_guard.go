@@ -174,7 +174,7 @@ func (g *defaultGuard) startSweeps(due []fencetable.Seen[fencetable.Grant], leas
 		// `lockfs run` may act later than the guard would, and the lease may yet be renewed.
 		isEarly := kind.isSupervised && !isResumed && !grant.Flags.Has(fencetable.Due) && !g.hasDaemonExited && boottime.Now() < leaseEnd
 		// The flag keeps the lock in force, and cannot be set if the holder has released it meanwhile.
-		if len(grant.targets.Holders) == 0 || isEarly || !(isResumed || grant.Change(fencetable.Held, fencetable.Terminating, 0)) {
+		if len(grant.targets.Holders) == 0 || isEarly || (!isResumed && !grant.Change(fencetable.Held, fencetable.Terminating, 0)) {
 			g.finish(seen, query.HasDaemonExited)
 			continue
 		}
