@@ -60,6 +60,7 @@ func TestReplacedGuardFinishesATermination(t *testing.T) {
 	takeOver(next, "worker")
 	mustBeRunning(t, old, programs, false)
 	old.MustRun(`gone ` + guard)
+	old.MustRun(`grep -q " killed .*by=b:$(<$OUT) " $T/data/history`)
 }
 
 func TestReusedPIDIsNoListener(t *testing.T) { // not parallel, because it chooses the next PID

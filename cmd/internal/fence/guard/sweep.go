@@ -97,8 +97,11 @@ func (s *sweep) run(leaseEnd time.Duration) {
 		s.addHolders(grant, grant.targets.Holders)
 	}
 	s.tree.SpareDescendants()
-	if !s.isSupervised && s.signaledAt == 0 {
+	if !s.isSupervised {
+		// An earlier guard may have been killed before it could write the names, so they are repeated.
 		s.victims.name(s.tree.List(), s.grants)
+	}
+	if !s.isSupervised && s.signaledAt == 0 {
 		s.tree.Signal(unix.SIGTERM)
 	}
 	s.awaitExit(s.killTime(began, leaseEnd, ttl))

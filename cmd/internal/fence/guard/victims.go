@@ -34,9 +34,6 @@ func (l *victimList) addHolders(grant *dueGrant, holders []search.Holder) {
 			l.grantOf[int(holder.PID)] = grant
 		}
 	}
-	for _, victim := range grant.formerVictims {
-		l.isNamed[int(victim.Data.PID)] = true
-	}
 }
 
 // name names those members that are new. Each process gets a line in the log and in the history. The
