@@ -130,7 +130,7 @@ var coordinationChecks = map[string]coordinationCheck{
 		want:   "serve web1\n",
 	},
 	"Follow the members": {
-		app:    `echo "$1 [$2]"; [ -n "$2" ] || exit 3; $BIN revoke web/two >/dev/null`,
+		app:    `echo "$1 [$2]"; [ -n "$2" ] || exit 3; $BIN revoke web/two >/dev/null 2>&1`,
 		script: "exec 9<>web/two; $BIN value 9 --set web2; example 9>&-",
 		want:   "route [web2]\nroute []\n",
 	},
