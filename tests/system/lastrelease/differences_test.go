@@ -83,6 +83,7 @@ var differences = []difference{
 		test: "TestScripts/look", reason: "why names the fence's victims",
 		file: "tests/e2e/cli/testdata/look.txtar",
 		replacements: map[string]string{
+			`plain() { sed -E 's/ \(`:                `plain() { sed -E '/^losing/d; s/ \(`,
 			`lockfs why $M/db/orders | sed 's/host1`: `lockfs why $M/db/orders | sed '/^losing/d; s/host1`,
 		},
 	},
