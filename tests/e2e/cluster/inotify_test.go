@@ -237,8 +237,11 @@ func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "lagging")
 	w := startInotify(t, b.PosixMount+"/lagging")
-	a.MustRunScript(t, `cd $P/lagging; mkdir p q; echo > f; echo > g; $BIN commit $M/lagging f=1 g=1`)
+	a.MustRunScript(t, `cd $P/lagging; mkdir p q; echo > f; echo > g`)
 	w.waitForEvents(t, "CLOSE_WRITE g")
+	// Wait for these events too. If they were pending at the pause, the IN_ATTRIB would merge with them.
+	a.MustRunScript(t, `$BIN commit $M/lagging f=1 g=1`)
+	w.waitForEvents(t, "CLOSE_WRITE f", "CLOSE_WRITE g")
 	b.Signal(unix.SIGSTOP)
 	r := a.RunScript(t, `cd $P/lagging; mv p q/e; mv q p; chmod 600 f g; mv f x; rm g`, 0)
 	b.Signal(unix.SIGCONT)
