@@ -36,6 +36,9 @@ func Exec(args, environment []string) error {
 	return unix.Exec(ownProgram, args, environment)
 }
 
+// SetName sets the name that process listings show for a helper, which would otherwise be "exe".
+func SetName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
+
 // Prepare does the work of the first Start in advance. A copy takes some tens of milliseconds.
 func Prepare() { aliasPath() }
 

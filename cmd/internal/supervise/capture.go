@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // relayName is the name of the relay, a process that keeps forwarding the output of the command's
@@ -131,7 +133,7 @@ func (c *Capture) finish(ctx context.Context, hasFailed bool) {
 // relay is the main function of the process that forwards the output of the command's background
 // children after `lockfs run` has exited.
 func relay() {
-	setProcessName(relayName)
+	reexec.SetName(relayName)
 	closeInheritedFiles()
 	_, _ = io.Copy(os.Stdout, os.Stdin) // on error, the writers get SIGPIPE
 }

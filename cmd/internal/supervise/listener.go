@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/kill"
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // listenerName is the process name of the listener, a helper that detects signals sent to a whole
@@ -64,7 +65,7 @@ func listen() {
 	notifyForwarded(signals)
 	signal.Notify(signals, probeSignal)
 	go supervisor.sendSignals(signals)
-	setProcessName(listenerName)
+	reexec.SetName(listenerName)
 	closeInheritedFiles()
 	kill.DeclareMonitor() // it does no work under the lock
 	<-supervisor.receive()
@@ -82,6 +83,3 @@ func closeInheritedFiles() {
 		}
 	}
 }
-
-// setProcessName sets the name shown in process listings, which would otherwise be "exe".
-func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }

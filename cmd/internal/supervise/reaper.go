@@ -21,6 +21,7 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // reaperName is the process name of the reaper, the helper process that starts the command. It does
@@ -228,7 +229,7 @@ func (r *reaper) awaitFilters(losses <-chan loss, lose func(lossCause)) (l loss,
 
 // start starts the command, and a thread that waits for it.
 func (r *reaper) start() (err error) {
-	setProcessName(reaperName)
+	reexec.SetName(reaperName)
 	for _, fd := range []int{int(r.supervisor), r.job.stdout, r.job.stderr} {
 		if fd > unix.Stderr {
 			unix.CloseOnExec(fd)

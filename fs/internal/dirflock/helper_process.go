@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // init runs the helper instead of main if startHelper started this process. Go runs init on the
@@ -38,7 +41,7 @@ type lockedDirectory struct {
 func runHelper() {
 	// A service manager sends SIGTERM to all of a service's processes.
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
-	_ = os.WriteFile("/proc/self/comm", []byte(helperName), 0) // otherwise ps shows "exe"
+	reexec.SetName(helperName)
 
 	requests, replies := gob.NewDecoder(os.Stdin), gob.NewEncoder(os.Stdout)
 	var s setup
@@ -108,7 +111,7 @@ func (p *helperProcess) awaitSuccessor() {
 	deadline := time.Now().Add(helperTimeout)
 	for p.hasLiveDirectory() && time.Now().Before(deadline) {
 		for _, l := range readFlocks(p.dev) {
-			if !l.isWaiting && l.pid != os.Getpid() && commandOf(l.pid) == helperName {
+			if !l.isWaiting && l.pid != os.Getpid() && process.Comm(uint32(l.pid)) == helperName {
 				p.unlock(l.ino)
 			}
 		}
@@ -137,7 +140,7 @@ func (p *helperProcess) killWaiters() {
 			if !isLocked || !l.isWaiting || l.pid <= 0 {
 				continue
 			}
-			v := victim{command: commandOf(l.pid), directory: d.path}
+			v := victim{command: process.Comm(uint32(l.pid)), directory: d.path}
 			if unix.Kill(l.pid, unix.SIGKILL) == nil {
 				hasKilled = true
 				victims[l.pid] = v

@@ -42,9 +42,3 @@ func parseFlocks(text string, dev uint64) []flock {
 	}
 	return flocks
 }
-
-// commandOf returns the name of a process, or "" if it cannot be read.
-func commandOf(pid int) string {
-	name, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/comm")
-	return strings.TrimSuffix(string(name), "\n")
-}

@@ -3,6 +3,8 @@ package dirflock
 import (
 	"sync"
 	"time"
+
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // Reading /proc/locks briefly stalls every file lock on the machine, so the checks become rarer
@@ -61,7 +63,7 @@ func (w *waiterLog) check() {
 	for _, l := range w.findNewWaiters(readFlocks(w.options.Dev)) {
 		w.options.Logger.Warn("a process is waiting for flock(2) on a directory, which is never granted because it would not exclude other hosts; "+
 			"use lockfs run DIR, or lock a file",
-			"mountpoint", w.options.MountPoint, "directory", w.options.PathOf(l.ino), "pid", l.pid, "command", commandOf(l.pid))
+			"mountpoint", w.options.MountPoint, "directory", w.options.PathOf(l.ino), "pid", l.pid, "command", process.Comm(uint32(l.pid)))
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"os/signal"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // aborterName is the argv[0] that makes the daemon's executable act as an aborter. It deliberately
@@ -32,7 +34,7 @@ func init() {
 // It ignores the SIGTERM that a service manager sends to all of a service's processes.
 func abortOnDaemonExit() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM)
-	_ = os.WriteFile("/proc/self/comm", []byte(aborterName), 0) // otherwise ps shows "exe"
+	reexec.SetName(aborterName)
 
 	armed := make([]byte, 1)
 	if n, _ := os.Stdin.Read(armed); n == 0 {

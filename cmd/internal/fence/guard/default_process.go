@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/fencetable"
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // defaultArgument is the argv[1] of a default guard.
@@ -48,7 +49,7 @@ func defaultMain() int {
 
 func runDefault() error {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
-	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // only for process listings
+	reexec.SetName(processName)
 
 	shared, err := fencetable.Open(os.NewFile(3, "fence-table"))
 	if err != nil {

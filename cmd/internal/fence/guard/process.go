@@ -66,8 +66,7 @@ func runProcess(logFormat string) error {
 	// A service manager may send SIGTERM to every process of a service. Catch the signals rather
 	// than ignoring them, because fence commands would inherit the ignored disposition.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
-	// Without this, process listings show the guard as "exe".
-	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0)
+	reexec.SetName(processName)
 
 	dir := directoryIn(".")
 	if err := dir.lock(); errors.Is(err, unix.EWOULDBLOCK) { // another guard is starting or exiting

@@ -9,13 +9,15 @@ import (
 	"os/signal"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/reexec"
 )
 
 // RunStandby gives this process a name, and a guard's priority and log. It then calls main, and
 // returns the exit code.
 func RunStandby(name, logFormat string, main func(*slog.Logger) error) int {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGPIPE)
-	_ = os.WriteFile("/proc/self/comm", []byte(name), 0) // only for process listings
+	reexec.SetName(name)
 	log := newLogger(logFormat, stderr)
 	defer stderr.Flush(finishTimeout)
 	if err := raisePriority(); err != nil {
