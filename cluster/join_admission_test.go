@@ -104,6 +104,19 @@ func TestOlderVersionIsNotAdmitted(t *testing.T) {
 	}
 }
 
+func TestTooOldAVersionIsToldHowToUpgrade(t *testing.T) {
+	g := newGossipers(t)
+	a := g.host("a").start().ready()
+	w := g.host("a", a).start()
+	r := w.roster.admitRequest()
+	r.Name, r.Version = "w", "0.12.0"
+	answer, err := w.client(a).Admit(testContext(t), r)
+	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_VERSION || !strings.Contains(answer.Error.Text, "upgrade to "+OldestVersion+" first") {
+		t.Fatalf("Admit = %v, %v; want a VERSION refusal that names the next release", answer, err)
+	}
+	a.are("a:voter")
+}
+
 // A member must not be able to impersonate another host in a Leave request.
 func TestAHostLeavesForItselfOnly(t *testing.T) {
 	g := newGossipers(t)

@@ -178,7 +178,12 @@ func TestStoppedClusterOfTooOldAVersionStarts(t *testing.T) {
 	startTogether(c, upgraded)
 	upgraded[1].MustRunScript(t, "flock $M/value grep -x kept $M/value")
 	upgraded[1].TakeOver()
-	mustRefuseStart(t, leftBehind, upgradeFirst)
+	// The old daemon stops at the leader's refusal, or at the log entry that raised the format level,
+	// whichever reaches it first.
+	r := leftBehind.MustRefuse()
+	if r.Code != 65 || !strings.Contains(r.Out, upgradeFirst) && !strings.Contains(r.Out, "the cluster has format level 6") {
+		t.Errorf("the old daemon exits with %d, want 65 and the reason:\n%s", r.Code, r.Out)
+	}
 	leftBehind.SetProgram("")
 	leftBehind.Start()
 	leftBehind.MustRunScript(t, "flock $M/value grep -x kept $M/value")
