@@ -458,13 +458,14 @@ func (m *model) kill(pid int) {
 }
 
 // read is the third rule: a reader that reads on stays on its version, also after EOF, unless the
-// new value only adds to it. The values here have no lines that a reader could seek back to, but a
-// gap is filled with NULs, which count as the ends of lines.
+// new value only adds to it. So does one that seeks back into its last block, unless it makes a short
+// read from the middle of a line. The values here have no newlines, but a gap is filled with NULs,
+// which count as the ends of lines.
 func (m *model) read(f *openFile, count int) string {
 	last := f.lastRead
 	continues := f.offset > 0 && f.offset == last.end && last.start < last.end
 	isWithinLast := last.start < f.offset && f.offset < last.end && !last.isAtEOF
-	seeksBack := isWithinLast && f.offset+count > last.end && last.version[f.offset-1] == 0
+	seeksBack := isWithinLast && (f.offset+count > last.end || last.version[f.offset-1] == 0)
 	hasGrown := len(m.value) > len(last.version) && strings.HasPrefix(m.value, last.version)
 
 	if continues && last.isAtEOF && (!hasGrown || len(last.version) < f.offset) {
