@@ -38,8 +38,10 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 		return st
 	}
-	if err := f.scratchFiles.of(h).makeOrdinary(f.call(&in.InHeader, cancel), wait); err != nil {
-		return status(err, flockCall)
+	if scratch := f.scratchFiles.of(h); scratch != nil {
+		if err := scratch.makeOrdinary(f.call(&in.InHeader, cancel), wait); err != nil {
+			return status(err, flockCall)
+		}
 	}
 	if in.LkFlags&fuse.LK_FLOCK == 0 {
 		return h.setRange(cancel, in, wait)

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/fencetable"
 	"github.com/lockfs/lockfs/lockd/internal/holders"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -72,7 +71,7 @@ func (h *Host) RecordClose(l *Lock, thread uint32) {
 		file.Data.Listeners.NoteClose(closer)
 		h.mu.Unlock()
 	}
-	now := boottime.Now()
+	now := time.Duration(bootTime())
 	file.Data.ClosedAt = now
 	if isOpener && now-file.Data.ResumedAt < shortUse {
 		return

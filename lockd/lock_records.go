@@ -4,7 +4,8 @@
 package lockd
 
 import (
-	"github.com/lockfs/lockfs/lockd/boottime"
+	"time"
+
 	"github.com/lockfs/lockfs/lockd/fencetable"
 )
 
@@ -42,6 +43,6 @@ func (l *Lock) SetRequester(thread uint32) {
 // NoteResumed records that the opener's open or flock(2) is returning.
 func (l *Lock) NoteResumed() {
 	if file := l.records.File(); file != nil {
-		file.Data.ResumedAt = boottime.Now()
+		file.Data.ResumedAt = time.Duration(bootTime())
 	}
 }

@@ -106,7 +106,7 @@ func (h *directHandler) handle(fs fuse.RawFileSystem, f *frame) []byte {
 	if h.mayWait {
 		// An earlier request's channel cannot be reused, because its handler may have passed it to
 		// a goroutine that is still running.
-		f.cancel = make(chan struct{})
+		f.cancel, f.nextCancel = f.nextCancel, nil
 	}
 	out := f.out[0]
 	body := out[outHeaderSize:]

@@ -13,6 +13,7 @@ type frame struct {
 	opcode            uint32
 	in, out           [1][]byte     // the request; the buffer for the reply
 	cancel            chan struct{} // set only for requests handled by a directHandler
+	nextCancel        chan struct{} // made after a reply, when no client is waiting for us
 	interrupted       bool          // cancel is closed; guarded by parkedRequests.mu
 	size              int           // bytes charged to the user if the request parks
 	hasReservedMemory bool          // see Request.PaidBytes
@@ -40,7 +41,7 @@ type framePool struct {
 
 func (p *framePool) init(maxWrite int) {
 	size := max(maxWrite, 64<<10) + 4096
-	p.frames.New = func() any { return new(frame) }
+	p.frames.New = func() any { return &frame{nextCancel: make(chan struct{})} }
 	p.buffers.New = func() any { b := make([]byte, size); return &b }
 	p.in, p.out = p.largeBuffer(), p.largeBuffer()
 }
@@ -101,6 +102,9 @@ func (p *framePool) put(f *frame) {
 	f.largeIn = false
 	f.largeOut = false
 	f.cancel = nil
+	if f.nextCancel == nil {
+		f.nextCancel = make(chan struct{})
+	}
 	f.interrupted = false
 	f.isOverLimit = false
 	p.frames.Put(f)
