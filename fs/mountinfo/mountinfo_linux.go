@@ -12,7 +12,7 @@ import (
 const LockfsType = "fuse.lockfs"
 
 // CurtainType is the file system type of the dead mount with which a daemon may cover its mount
-// point while it starts.
+// point while it starts. The real mount goes on top of it.
 const CurtainType = "fuse.not-ready"
 
 // Mount is one mount that this process sees.

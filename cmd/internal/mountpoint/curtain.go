@@ -12,8 +12,9 @@ import (
 // `until mountpoint -q /locks`, which takes any mount for the daemon's, unless stat(2) fails on it.
 // So the curtain is a FUSE mount without a daemon, on which every call fails with ENOTCONN.
 //
-// It does not stay after the daemon, because mkdir -p and container runtimes fail on it too. Package
-// fusemount removes it just before it mounts.
+// The real mount goes on top of it, because removing it first would show the placeholder for a moment.
+// Package fusemount removes it together with that mount, because mkdir -p and container runtimes fail
+// on it too.
 
 // mountCurtain mounts a curtain if it can. Without one, the mount point is still protected.
 func mountCurtain(path string) {
@@ -35,6 +36,6 @@ func hasCurtain(path string) bool {
 // before it has mounted.
 func EndStart(path string) {
 	if hasCurtain(path) {
-		_ = unix.Unmount(path, unix.MNT_DETACH) // otherwise the next daemon removes it
+		_ = unix.Unmount(path, unix.MNT_DETACH) // otherwise the next daemon uses it
 	}
 }

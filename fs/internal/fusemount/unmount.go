@@ -35,7 +35,15 @@ func (m *Mount) Unmount() error {
 			break
 		}
 	}
+	m.removeCurtain()
 	return nil
+}
+
+// removeCurtain unmounts the curtain that this mount has covered, if there was one.
+func (m *Mount) removeCurtain() {
+	if p, err := mountinfo.Find(m.point); err == nil && p.Mount.Type == mountinfo.CurtainType {
+		_ = unix.Unmount(m.point, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // otherwise the next daemon uses it
+	}
 }
 
 // Abort forcibly terminates the connection. All pending requests fail with ECONNABORTED, and reads
@@ -71,8 +79,12 @@ const forcedUnmountTime = time.Second
 // did. Call it after the connection has ended, to tell an unmount from an abort: after an abort,
 // the mount remains.
 func (m *Mount) AwaitUnmount() bool {
-	m.isUnmounted.Store(m.awaitUnlisted() || m.isReplaced())
-	return m.isUnmounted.Load()
+	isUnmounted := m.awaitUnlisted() || m.isReplaced()
+	m.isUnmounted.Store(isUnmounted)
+	if isUnmounted {
+		m.removeCurtain()
+	}
+	return isUnmounted
 }
 
 // awaitUnlisted reports whether the mount disappears from mountinfo within forcedUnmountTime.
