@@ -481,7 +481,7 @@ func (m *model) read(f *openFile, count int) string {
 		f.lastRead.isAtEOF = true
 		return ""
 	}
-	if hasGrown && (continues || seeksBack) && !last.isAtEOF && f.offset+count <= len(last.version) {
+	if hasGrown && (continues || isWithinLast) && !last.isAtEOF && f.offset+count <= len(last.version) {
 		version = last.version // it moves on only when it runs out
 	}
 	f.lastRead = readWindow{version: version, start: f.offset, end: f.offset + len(text)}
