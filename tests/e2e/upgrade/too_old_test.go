@@ -181,7 +181,8 @@ func TestStoppedClusterOfTooOldAVersionStarts(t *testing.T) {
 	// The old daemon stops at the leader's refusal, or at the log entry that raised the format level,
 	// whichever reaches it first.
 	r := leftBehind.MustRefuse()
-	if r.Code != 65 || !strings.Contains(r.Out, upgradeFirst) && !strings.Contains(r.Out, "the cluster has format level 6") {
+	hasReason := strings.Contains(r.Out, upgradeFirst) || strings.Contains(r.Out, "the cluster has format level 6")
+	if r.Code != 65 || !hasReason {
 		t.Errorf("the old daemon exits with %d, want 65 and the reason:\n%s", r.Code, r.Out)
 	}
 	leftBehind.SetProgram("")
