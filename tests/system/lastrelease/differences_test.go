@@ -65,6 +65,11 @@ var differences = []difference{
 		},
 	},
 	{
+		test: "TestCoordinationExamples", reason: "revoke names the fence's victims",
+		file:         "tests/e2e/apps/manual_coordination_test.go",
+		replacements: map[string]string{"$BIN revoke web/two >/dev/null`": "$BIN revoke web/two >/dev/null 2>&1`"},
+	},
+	{
 		test: "TestScripts/why_job", reason: "why names the fence's victims",
 		file: "tests/e2e/cli/testdata/why_job.txtar",
 		replacements: map[string]string{
