@@ -11,10 +11,6 @@ import (
 // LockfsType is the file system type of a lockfs mount.
 const LockfsType = "fuse.lockfs"
 
-// CurtainType is the file system type of the dead mount with which a daemon may cover its mount
-// point while it starts. The real mount goes on top of it.
-const CurtainType = "fuse.not-ready"
-
 // Mount is one mount that this process sees.
 type Mount struct {
 	ID    uint64

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/curtain"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
@@ -35,15 +36,8 @@ func (m *Mount) Unmount() error {
 			break
 		}
 	}
-	m.removeCurtain()
+	curtain.Remove(m.point)
 	return nil
-}
-
-// removeCurtain unmounts the curtain that this mount has covered, if there was one.
-func (m *Mount) removeCurtain() {
-	if p, err := mountinfo.Find(m.point); err == nil && p.Mount.Type == mountinfo.CurtainType {
-		_ = unix.Unmount(m.point, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // otherwise the next daemon uses it
-	}
 }
 
 // Abort forcibly terminates the connection. All pending requests fail with ECONNABORTED, and reads
@@ -82,7 +76,7 @@ func (m *Mount) AwaitUnmount() bool {
 	isUnmounted := m.awaitUnlisted() || m.isReplaced()
 	m.isUnmounted.Store(isUnmounted)
 	if isUnmounted {
-		m.removeCurtain()
+		curtain.Remove(m.point)
 	}
 	return isUnmounted
 }
