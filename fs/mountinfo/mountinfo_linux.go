@@ -11,6 +11,10 @@ import (
 // LockfsType is the file system type of a lockfs mount.
 const LockfsType = "fuse.lockfs"
 
+// CurtainType is the file system type of the dead mount with which a daemon may cover its mount
+// point while it starts.
+const CurtainType = "fuse.not-ready"
+
 // Mount is one mount that this process sees.
 type Mount struct {
 	ID    uint64

@@ -6,8 +6,6 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/lockfs/lockfs/fs/curtain"
 )
 
 // Protection describes a protected mount point.
@@ -37,23 +35,18 @@ func Check(path string) error {
 // Protect keeps programs from locking local files in a mount point. It is safe to repeat. If the
 // directory contains data, Protect leaves it alone and returns a [ContentsError].
 func Protect(path string) (Protection, error) {
-	curtain.Remove(path)
+	EndStart(path)
 	return protect(path, func(string) {})
 }
 
 // ProtectWhileStarting is like Protect, for a daemon that is about to mount. Until it has, the
 // directory does not pass for a mount point.
 func ProtectWhileStarting(path string) (Protection, error) {
-	if curtain.IsAt(path) {
+	if hasCurtain(path) {
 		return Protection{}, nil
 	}
-	// Without a curtain, the mount point is still protected.
-	return protect(path, func(path string) { curtain.Mount(placeholderSource, path) })
+	return protect(path, mountCurtain)
 }
-
-// EndStart undoes what [ProtectWhileStarting] does beyond [Protect]. Call it if the daemon gives up
-// before it has mounted.
-func EndStart(path string) { curtain.Remove(path) }
 
 // protect calls onPlaceholder as soon as it has found or mounted a placeholder.
 func protect(path string, onPlaceholder func(path string)) (Protection, error) {

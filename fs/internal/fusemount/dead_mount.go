@@ -14,13 +14,20 @@ import (
 // point.
 const maxDeadMounts = 16
 
-// clearMountPoint unmounts any dead mounts of the same subtype from the mount point, and fails if a
-// live one is there. It returns the mount point with symbolic links resolved.
+// clearMountPoint unmounts a curtain or any dead mounts of the same subtype from the mount point, and
+// fails if a live one is there. It returns the mount point with symbolic links resolved.
 func clearMountPoint(o Options) (string, error) {
 	for range maxDeadMounts {
 		p, err := mountinfo.Find(o.MountPoint)
 		if err != nil {
 			return "", fmt.Errorf("mount %s: %w", o.MountPoint, err)
+		}
+		if p.Mount.Type == mountinfo.CurtainType {
+			// Do nothing else before the mount, because programs can see what the curtain has hidden.
+			if err := unmountLazily(p.Path, ""); err != nil {
+				return "", fmt.Errorf("mount %s: %w; try umount -l %s", o.MountPoint, err, p.Path)
+			}
+			return p.Path, nil
 		}
 		if p.Mount.Type != "fuse."+o.Subtype {
 			return p.Path, nil

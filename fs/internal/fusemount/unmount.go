@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/fs/curtain"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
@@ -36,7 +35,6 @@ func (m *Mount) Unmount() error {
 			break
 		}
 	}
-	curtain.Remove(m.point)
 	return nil
 }
 
@@ -73,12 +71,8 @@ const forcedUnmountTime = time.Second
 // did. Call it after the connection has ended, to tell an unmount from an abort: after an abort,
 // the mount remains.
 func (m *Mount) AwaitUnmount() bool {
-	isUnmounted := m.awaitUnlisted() || m.isReplaced()
-	m.isUnmounted.Store(isUnmounted)
-	if isUnmounted {
-		curtain.Remove(m.point)
-	}
-	return isUnmounted
+	m.isUnmounted.Store(m.awaitUnlisted() || m.isReplaced())
+	return m.isUnmounted.Load()
 }
 
 // awaitUnlisted reports whether the mount disappears from mountinfo within forcedUnmountTime.
