@@ -52,9 +52,17 @@ var differences = []difference{
 		replacements: map[string]string{`upgrade \[now\]$'`: `upgrade \[now\], drain'`},
 	},
 	{
-		test: "TestScripts/reentrant", reason: "lockfs run names the processes that keep its lock",
-		file:         "tests/e2e/cli/testdata/reentrant.txtar",
-		replacements: map[string]string{"run $m/a lockfs run --reentrant $m/a -c '(read": "run -q $m/a lockfs run --reentrant $m/a -c '(read"},
+		test: "TestScripts/reentrant", reason: "run names the processes that keep its lock, and revoke those that must end",
+		file: "tests/e2e/cli/testdata/reentrant.txtar",
+		replacements: map[string]string{
+			"run $m/a lockfs run --reentrant $m/a -c '(read": "run -q $m/a lockfs run --reentrant $m/a -c '(read",
+			"exec 2>&1\n": "exec > >(grep -v 'the next holder starts after') 2>&1\n",
+		},
+	},
+	{
+		test: "TestScripts/revoke", reason: "revoke names the fence's victims",
+		file:         "tests/e2e/cli/testdata/revoke.txtar",
+		replacements: map[string]string{"| plain >revoked": "| grep -v 'the next holder starts after' | plain >revoked"},
 	},
 	{
 		test: "TestCommandBehavesAsUnderFlock", reason: "lockfs run names the processes that keep its lock",
