@@ -23,12 +23,11 @@ from ._event import Event
 from ._held import Lock, LockSet
 from ._keys import key_name
 from ._leader import Leader
-from ._locks import FakeLocks, Locks
+from ._locks import DirectoryLock, DirectoryRequest, FakeLocks, Locks, Sublocks
 from ._registration import Registration
 from ._requests import LockRequest, LockSetRequest
 from ._slots import FakeSlots, SlotLock, SlotRequest, Slots
 from ._status import Holder, Status
-from ._sublocks import DirectoryLock, DirectoryRequest, Sublocks
 
 __all__ = [
     "BusyError",

@@ -1,4 +1,4 @@
-"""Locks, where an application starts, and its stand-in for unit tests."""
+"""Locks, where an application starts, its stand-in for unit tests, and the lock on a directory."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import os
 import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from typing import Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Literal, TypeVar, overload
 
 from . import _campaign
-from ._backend import DIRECTORY_LOCK, Directory
+from ._backend import DIRECTORY_LOCK, Directory, LockSource
 from ._claim import OUTAGE_PAUSE, Claim
 from ._dead_mount import dead_mounts
 from ._errors import translate
@@ -24,12 +24,12 @@ from ._keys import Key, key_name
 from ._leader import Leader
 from ._listing import MembersReader, ValuesReader
 from ._mount import MountedDirectory
-from ._options import check_stop, checked_options
+from ._options import Options, check_stop, checked_options
 from ._query import Query
 from ._registration import Registration
 from ._requests import LockRequest
 from ._status import Status
-from ._sublocks import DirectoryRequest
+from ._tasks import TaskMember
 
 _T = TypeVar("_T")
 
@@ -331,3 +331,51 @@ class FakeLocks(Locks):
     def revoke_directory(self) -> None:
         """Like revoke, for the holders of lock_directory."""
         self._directory.revoke(DIRECTORY_LOCK)
+
+
+class Sublocks(KeyCalls):
+    """Locks the keys of one directory under a DirectoryLock, from any thread or task.
+
+    Two of its requests for a key exclude each other as usual. A new request fails with LostError
+    once the DirectoryLock is lost, and with LockError once it is released.
+    """
+
+    def __init__(self, directory: LockSource, parent: Claim) -> None:
+        self._directory = directory
+        self._parent = parent
+
+    def _new_claim(self, paths: list[str], options: Options) -> Claim:
+        return Claim(self._directory, paths, options, TaskMember(self._parent))
+
+
+class DirectoryLock(Lock, Sublocks):
+    """The lock on a directory. Its lock and lock_all take the directory's keys; see Sublocks."""
+
+    def __init__(self, claim: Claim) -> None:
+        Lock.__init__(self, claim, claim.current_path)
+        Sublocks.__init__(self, claim.source, claim)
+
+    def within(self, subdirectory: Locks) -> Sublocks:
+        """Return lock and lock_all for the keys of a directory below this one."""
+        if not hasattr(subdirectory, "_directory"):
+            raise TypeError(f"within takes the Locks of a subdirectory, not {subdirectory!r}")
+        return Sublocks(subdirectory._directory, self._claim)
+
+
+class DirectoryRequest(LockRequest):
+    """The result of Locks.lock_directory."""
+
+    _admits_its_block = True
+
+    def _held(self) -> DirectoryLock:
+        return DirectoryLock(self._claim)
+
+    if TYPE_CHECKING:
+
+        def acquire(self) -> DirectoryLock: ...
+
+        async def aacquire(self) -> DirectoryLock: ...
+
+        def __enter__(self) -> DirectoryLock: ...
+
+        async def __aenter__(self) -> DirectoryLock: ...
