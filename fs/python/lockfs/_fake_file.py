@@ -39,7 +39,7 @@ class FakeFile:
         self.arrival = 0
         self.place = 0  # of a conversion among the waiting ones; 0 at first, when it passes them
         self.has_written = False
-        self.is_member = False  # see _fake_member.py
+        self.is_member = False  # see _fake.FakeMember
         self.lets_keys_pass = False
         self._directory = directory
         self._listener = listener
