@@ -18,7 +18,7 @@ from ._threads import Job, new_mutex
 
 
 class FakeDirectory:
-    """See _backend.Directory."""
+    """See _backend.Directory and _fake_file.FileOwner."""
 
     has_several_slots = False
     own_lock_wait = 0.9
@@ -34,8 +34,8 @@ class FakeDirectory:
         self.values: dict[str, bytes] = {}
         self.invalid_paths: set[str] = set()
         self.subscriptions: set[_FakeSubscription] = set()
-        self.tokens = itertools.count(1)
-        self.arrivals = itertools.count(1)
+        self.tokens: Iterator[int] = itertools.count(1)
+        self.arrivals: Iterator[int] = itertools.count(1)
 
     def find_waker(self) -> Job:
         return schedulers.get().wake

@@ -6,8 +6,10 @@ import errno
 import os
 import socket
 import sys
+import threading
+from collections.abc import Iterator
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ._backend import DIRECTORY_LOCK, LOST, Grant, Listener
 from ._modes import WRITE_MODES
@@ -16,19 +18,39 @@ from ._scheduler import Reply
 from ._status import Holder
 from ._threads import Doorbell, Job, start_thread
 
-if TYPE_CHECKING:
-    from ._fake import FakeDirectory
-
 # Times are in seconds.
 _DEADLOCK_WAIT = 1  # A task may have other workers that will release its locks.
 _FIRST_KEY_PAUSE = 0.25
+
+
+class FileOwner(Protocol):
+    """The directory that queues a file and decides when it is granted. Its methods need mutex."""
+
+    mutex: threading.Lock
+    queues: dict[str, list[FakeFile]]
+    values: dict[str, bytes]
+    invalid_paths: set[str]
+    tokens: Iterator[int]
+    arrivals: Iterator[int]
+
+    def try_grant(self, file: FakeFile) -> bool: ...
+
+    def place_of(self, file: FakeFile) -> int: ...
+
+    def is_deadlock_victim(self, file: FakeFile) -> bool: ...
+
+    def end_term(self, file: FakeFile) -> None: ...
+
+    def remove(self, file: FakeFile) -> bool: ...
+
+    def settle(self, path: str) -> None: ...
 
 
 class FakeFile:
     """See _backend.Request and _backend.File."""
 
     def __init__(
-        self, directory: FakeDirectory, path: str, options: Options, listener: Listener
+        self, directory: FileOwner, path: str, options: Options, listener: Listener
     ) -> None:
         self.path = path
         self.options = options
@@ -240,7 +262,7 @@ class FakeFile:
 class _Timer:
     """Runs an action under the directory's mutex."""
 
-    def __init__(self, directory: FakeDirectory, seconds: float, action: Job) -> None:
+    def __init__(self, directory: FileOwner, seconds: float, action: Job) -> None:
         self._is_canceled = False
         self._doorbell = Doorbell()
 
