@@ -23,14 +23,13 @@ import weakref
 from collections.abc import Iterator
 from contextvars import ContextVar
 from types import FrameType
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
-from ._backend import DIRECTORY_LOCK
+from ._backend import DIRECTORY_LOCK, Grant, LockSource
 from ._errors import DeadlockError
+from ._event import HolderEvent
 from ._modes import conflicts, intent_of
-
-if TYPE_CHECKING:
-    from ._claim import Claim
+from ._options import Options
 
 _LARGEST_32_BIT_PRIME = 2**32 - 5
 _WRAPPERS = ("__enter__", "enter_context")  # They enter a block on behalf of their caller.
@@ -44,6 +43,21 @@ _BEHIND_KEY = "it waits for a lock that its own caller holds; release that lock 
 
 _serial_numbers = itertools.count()
 _directory_blocks: set[TaskMember] = set()  # the `with` statements of all threads
+
+
+class TaskClaim(Protocol):
+    """What a request asks for and what it holds, which a TaskMember only reads."""
+
+    source: LockSource
+    paths: list[str]
+    options: Options
+    member: TaskMember
+    current_path: str
+    grants: dict[str, Grant]
+    lost: HolderEvent
+
+    def check_held(self) -> None:
+        """Raise if the locks are known to be gone."""
 
 
 class _Place(NamedTuple):
@@ -90,11 +104,11 @@ _latest_moment: ContextVar[_Moment | None] = ContextVar("lockfs_caller", default
 class TaskMember:
     """The place of one request in a task. The parent is the directory lock of a sublock."""
 
-    def __init__(self, parent: Claim | None = None) -> None:
+    def __init__(self, parent: TaskClaim | None = None) -> None:
         self.obstacles: list[TaskMember] = []  # its caller's locks that it may have to wait for
         self._parent = parent
         self._task: object = None
-        self._claim: Claim | None = None  # until it leaves
+        self._claim: TaskClaim | None = None  # until it leaves
         self._group: set[TaskMember] | None = None
 
         # Only the lock of a directory has a block.
@@ -111,7 +125,7 @@ class TaskMember:
     def enter_async_block(self) -> None:
         self._is_async_block = True
 
-    def join(self, claim: Claim) -> int:
+    def join(self, claim: TaskClaim) -> int:
         """Return the task's number for the daemon.
 
         It comes from the task's address, which no other task has until this one has ended.
