@@ -11,7 +11,7 @@ import os
 import sys
 from collections import OrderedDict
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from ._channel import MAX_IDLE_TIME, Channel
 from ._scheduler import Reply, schedulers
@@ -19,7 +19,6 @@ from ._threads import Job, PerProcess, Pool, now, sleep
 
 if TYPE_CHECKING:
     from ._file import MountedFile
-    from ._mount import MountedDirectory
 
 MAX_ATTEMPTS = 3
 OUTDATED = (errno.ENOENT, errno.EINVAL)  # The mount or the directory is gone, or has changed.
@@ -28,6 +27,22 @@ _MAX_ATTACHMENTS = 1024
 _MAX_CHANNEL_THREADS = 1024
 _MAX_LINK_AGE = 1  # seconds; the daemon cannot tell when a symbolic link gets a new target
 _SETTLING_TIME = MAX_IDLE_TIME + 1  # seconds after the last lock, when no timer is left
+
+
+class AttachableDirectory(Protocol):
+    """A directory on a mount, which must be set up before it is attached."""
+
+    path: str
+    attachment_key: object  # Directories with equal keys share an attachment.
+
+    def ensure_prepared(self) -> None:
+        """Set the directory up, unless that is done. It may block."""
+
+    def forget_setup(self) -> None:
+        """Make the next ensure_prepared set the directory up again."""
+
+    def explain_setup_error(self, error: OSError) -> Exception:
+        """Return the error for the application. It may block."""
 
 
 class Attachment:
@@ -59,13 +74,13 @@ class Attachments:
         """A channel needs both of its threads, so fail early if the system allows no more."""
         return [self._threads.serve, self._threads.serve]
 
-    def find_waker(self, directory: MountedDirectory) -> Job:
+    def find_waker(self, directory: AttachableDirectory) -> Job:
         """See _backend.LockSource. Any thread may call this, without the mutex."""
         attachment = self._by_key.get(directory.attachment_key)
         channel = attachment.channel if attachment else None
         return channel.wake_writer if channel else self.scheduler.wake
 
-    def find(self, directory: MountedDirectory) -> Attachment:
+    def find(self, directory: AttachableDirectory) -> Attachment:
         """Return the directory's attachment, which may still be under way."""
         attachment = self._by_key.get(directory.attachment_key)
         if attachment and attachment.expires_at is not None and attachment.expires_at < now():
@@ -118,7 +133,7 @@ class Attachments:
 
     # The remaining methods block, and take the mutex as needed.
 
-    def _attach(self, directory: MountedDirectory, attachment: Attachment) -> None:
+    def _attach(self, directory: AttachableDirectory, attachment: Attachment) -> None:
         for attempt in itertools.count(1):
             directory.ensure_prepared()
             try:

@@ -6,9 +6,9 @@ import errno
 import os
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from ._attachments import MAX_ATTEMPTS, OUTDATED, Attachment, Attachments
+from ._attachments import MAX_ATTEMPTS, OUTDATED, AttachableDirectory, Attachment, Attachments
 from ._backend import DIRECTORY_LOCK, LOST, SHORTEST_WAIT, Grant, Listener
 from ._channel import Channel
 from ._errors import DisconnectedError, LostError
@@ -26,10 +26,18 @@ from ._own_directories import OwnDirectory, add_own_directory, remove_own_direct
 from ._scheduler import Reply
 from ._threads import close_descriptor, now
 
-if TYPE_CHECKING:
-    from ._mount import MountedDirectory
-
 _OnAnswer = Callable[[Fields], None]
+
+
+class FileDirectory(AttachableDirectory, Protocol):
+    """The directory in which a request's file is, or will be created."""
+
+    prefix: str
+
+    def creation_options(self, options: Options) -> str: ...
+
+    def explain_refusal(self, code: int, path: str) -> Exception:
+        """Return the error for the application. It may block."""
 
 
 class MountedFile:
@@ -40,7 +48,7 @@ class MountedFile:
     def __init__(
         self,
         attachments: Attachments,
-        directory: MountedDirectory,
+        directory: FileDirectory,
         path: str,
         options: Options,
         wait: float | None,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import select
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ._backend import DIRECTORY_LOCK
 from ._errors import MISSING
@@ -14,17 +14,26 @@ from ._lines import ENCODING
 from ._threads import Job, read_descriptor
 from ._watcher import watcher
 
-if TYPE_CHECKING:
-    from ._mount import MountedDirectory
-
 _READ_SIZE = 65536
 _EMPTY_REPORT = ["clear", "end"]
+
+
+class FollowedDirectory(Protocol):
+    """The directory that a stream reports on, which may be missing. Its methods block."""
+
+    prefix: str
+
+    def check_mount(self) -> None: ...
+
+    def ensure_checked(self) -> None: ...
+
+    def open_alias(self, owner: object, options: str, flags: int) -> int: ...
 
 
 class MountedListingStream:
     """See _backend.ListingStream and _watcher.Polled."""
 
-    def __init__(self, directory: MountedDirectory, subject: str, on_change: Job) -> None:
+    def __init__(self, directory: FollowedDirectory, subject: str, on_change: Job) -> None:
         self._directory = directory
         self._lock_path = directory.prefix + DIRECTORY_LOCK
         self._subject = subject

@@ -5,23 +5,28 @@ from __future__ import annotations
 import errno
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ._errors import MISSING
 from ._forks import open_files
 from ._lines import format_duration, new_random_id
 from ._threads import write_descriptor
 
-if TYPE_CHECKING:
-    from ._mount import MountedDirectory
-
 _GONE = (*MISSING, errno.ENOTCONN, errno.ECONNABORTED)  # the directory, or the daemon
+
+
+class MemberDirectory(Protocol):
+    """The directory in which a member registers. Its methods block."""
+
+    def prepare(self) -> None: ...
+
+    def open_alias(self, owner: object, options: str, flags: int) -> int: ...
 
 
 class MountedMember:
     """See _backend.Member."""
 
-    def __init__(self, directory: MountedDirectory, path: str, value: bytes) -> None:
+    def __init__(self, directory: MemberDirectory, path: str, value: bytes) -> None:
         self._directory = directory
         self._options = f"member={new_random_id()}/{os.path.basename(path)}"
         self._value = value
