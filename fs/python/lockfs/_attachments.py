@@ -11,14 +11,11 @@ import os
 import sys
 from collections import OrderedDict
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from ._channel import MAX_IDLE_TIME, Channel
 from ._scheduler import Reply, schedulers
 from ._threads import Job, PerProcess, Pool, now, sleep
-
-if TYPE_CHECKING:
-    from ._file import MountedFile
 
 MAX_ATTEMPTS = 3
 OUTDATED = (errno.ENOENT, errno.EINVAL)  # The mount or the directory is gone, or has changed.
@@ -45,6 +42,20 @@ class AttachableDirectory(Protocol):
         """Return the error for the application. It may block."""
 
 
+class PendingFile(Protocol):
+    """A request that waits for its directory to be attached, or for the daemon's answer."""
+
+    def start(self) -> None:
+        """Send the request as soon as the directory is attached."""
+
+    def send(self) -> None: ...
+
+    def withdraw(self) -> None:
+        """Take back a request that was sent, so that it can start again."""
+
+    def fail(self, error: BaseException) -> None: ...
+
+
 class Attachment:
     """A directory's place on a channel."""
 
@@ -54,7 +65,7 @@ class Attachment:
         self.number = 0
         self.is_writable = False
         self.expires_at: float | None = None  # if the path has a symbolic link
-        self.unsent: dict[MountedFile, None] = {}  # the requests that wait for that, oldest first
+        self.unsent: dict[PendingFile, None] = {}  # the requests that wait for that, oldest first
 
 
 class Attachments:
@@ -62,7 +73,7 @@ class Attachments:
 
     def __init__(self) -> None:
         self.scheduler = schedulers.get()
-        self.waiting: dict[str, dict[MountedFile, None]] = {}  # sent requests by path, oldest first
+        self.waiting: dict[str, dict[PendingFile, None]] = {}  # sent requests by path, oldest first
         self._by_key: dict[object, Attachment] = {}
         self._attached: OrderedDict[Attachment, None] = OrderedDict()  # oldest first
         self._channels: dict[int, Channel] = {}  # by device

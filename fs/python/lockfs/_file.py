@@ -41,7 +41,7 @@ class FileDirectory(AttachableDirectory, Protocol):
 
 
 class MountedFile:
-    """See _backend.Request, _backend.File and _channel.Member."""
+    """See _backend.Request, _backend.File, _attachments.PendingFile and _channel.Member."""
 
     _attachment: Attachment
 
@@ -107,6 +107,12 @@ class MountedFile:
         self._attachments.waiting.setdefault(self.path, {})[self] = None
         number = self._attachment.number
         self._batch = channel.send(f"lock {self._tag} dir={number} name={name} {options}\n")
+
+    def withdraw(self) -> None:
+        """Release the tag, and ignore all further answers for it."""
+        assert self._channel is not None
+        self._channel.send(f"release {self._tag}\n")
+        self._leave_channel()
 
     def fail(self, error: BaseException) -> None:
         """End the request with an error, unless it has an outcome."""
@@ -327,7 +333,7 @@ class MountedFile:
             self._start_over()
         else:
             may_lack_lease = code == errno.EAGAIN and not self._channel.lease.is_valid()
-            self._withdraw()
+            self.withdraw()
             if may_lack_lease or code in (errno.EACCES, errno.ENOLCK):
                 self._explain(code, self.fail)
             else:
@@ -338,7 +344,7 @@ class MountedFile:
         line = list(self._attachments.waiting[self.path])
         files = line[line.index(self) :]
         for file in reversed(files):
-            file._withdraw()
+            file.withdraw()
         for file in files:
             file.start()
 
@@ -409,12 +415,6 @@ class MountedFile:
         self._channel.leaders.discard(self)
         mark = " invalid=1" if marks_value else ""
         self._batch = self._channel.send(f"release {self._tag}{mark}\n")
-
-    def _withdraw(self) -> None:
-        """Release the tag, and ignore all further answers for it."""
-        assert self._channel is not None
-        self._channel.send(f"release {self._tag}\n")
-        self._leave_channel()
 
     def _leave_channel(self) -> None:
         assert self._channel is not None
