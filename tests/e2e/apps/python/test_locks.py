@@ -3,10 +3,12 @@
 The tests in Contract run on the mount and on FakeLocks, so that the two cannot drift apart.
 """
 
+import ast
 import asyncio
 import contextlib
 import errno
 import gc
+import graphlib
 import itertools
 import json
 import os
@@ -20,6 +22,7 @@ import time
 import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from importlib.util import resolve_name
 from pathlib import Path
 from unittest import mock
 
@@ -83,6 +86,37 @@ def interrupt_at(point, function):
         sys.setprofile(None)
         gc.enable()
     return None
+
+
+def find_imported_modules(path: Path) -> set[str]:
+    """Return the package's modules that a file imports, even in a function or only for typing."""
+    names = []
+    for node in ast.walk(ast.parse(path.read_bytes())):
+        if isinstance(node, ast.Import):
+            names += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            source = resolve_name("." * node.level + (node.module or ""), "lockfs")
+            names += [f"{source}.{alias.name}" for alias in node.names]
+
+    modules = set()
+    for name in names:
+        package, _, rest = name.partition(".")
+        if package == "lockfs":
+            module, _, _ = rest.partition(".")
+            is_module = path.with_name(f"{module}.py").exists()
+            modules.add(module if is_module else "__init__")
+    return modules
+
+
+class Imports(unittest.TestCase):
+    def test_modules_do_not_import_each_other_in_a_cycle(self) -> None:
+        paths = sorted(Path(lockfs.__file__).parent.glob("*.py"))
+        imports = {path.stem: find_imported_modules(path) for path in paths}
+        self.assertIn("_locks", imports["__init__"])
+        try:
+            graphlib.TopologicalSorter(imports).prepare()
+        except graphlib.CycleError as error:
+            self.fail("import cycle: " + " imports ".join(reversed(error.args[1])))
 
 
 class Keys(unittest.TestCase):
