@@ -122,7 +122,7 @@ func (f *FS) findOrStartChannel(c *lockd.Call, feedID uint64) (*channel, syscall
 
 // channelCall describes the sender of requests. It cannot be interrupted or replayed, because the
 // earlier requests of the same write have had their effect.
-func (f *FS) channelCall(h *fuse.InHeader) *lockd.Call {
+func (m *core) channelCall(h *fuse.InHeader) *lockd.Call {
 	unique := h.Unique
-	return &lockd.Call{PID: h.Pid, UID: h.Uid, GID: h.Gid, Park: func() { f.kernel.Park(unique) }}
+	return &lockd.Call{PID: h.Pid, UID: h.Uid, GID: h.Gid, Park: func() { m.kernel.Park(unique) }}
 }

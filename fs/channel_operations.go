@@ -124,9 +124,9 @@ func (ch *channel) getValue(c *lockd.Call, h *handle, r requestline.Request) sys
 }
 
 // awaitPendingMark waits for what closed locks have yet to do to a file; see awaitClosedLocks.
-func (f *FS) awaitPendingMark(c *lockd.Call, ino uint64) {
-	if !f.isDir(ino) {
-		awaitMark(c, f.hostMounts.pendingOps.DoneOf(ino))
+func (m *core) awaitPendingMark(c *lockd.Call, ino uint64) {
+	if !m.isDir(ino) {
+		awaitMark(c, m.hostMounts.pendingOps.DoneOf(ino))
 	}
 }
 

@@ -62,9 +62,9 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 //
 // The request loop makes this check for other large requests. It skips buffered writes, because the
 // file system must know if one has failed (see conn.Options.ServesAllWrites).
-func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
+func (m *core) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
-	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
+	return errno(m.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
 }
 
 // addFile registers an open file and puts its handle ID in the reply to an OPEN or OPENDIR. If the

@@ -26,13 +26,13 @@ type HostStatus = controldir.HostStatus
 const HiddenDirName = controldir.HiddenDirName
 
 // newControlDir creates the mount's .lockfs directory.
-func (f *FS) newControlDir() *controldir.FS {
-	o := &f.options
+func (m *core) newControlDir() *controldir.FS {
+	o := &m.options
 	return controldir.New(controldir.Options{
-		Host: f.host, Shared: &f.hostMounts.control, Permissions: &f.permissions, Kernel: kernelNotifier{f}, Logger: f.log,
-		Context: f.ctx, Background: &f.background,
+		Host: m.host, Shared: &m.hostMounts.control, Permissions: &m.permissions, Kernel: kernelNotifier{m}, Logger: m.log,
+		Context: m.ctx, Background: &m.background,
 
-		MountView: f.rules.name, Restrictions: o.Restrictions.String(), Linearizable: o.Linearizable, StaleReads: o.StaleReads,
+		MountView: m.rules.name, Restrictions: o.Restrictions.String(), Linearizable: o.Linearizable, StaleReads: o.StaleReads,
 		ReadOnly: o.Restrictions.ReadOnly, HasTree: o.MountView == ViewPosix,
 
 		StatusFields: o.StatusFields, Hosts: o.Hosts, Snapshot: o.Snapshot, Metrics: o.Metrics, Control: o.Control,
@@ -40,11 +40,11 @@ func (f *FS) newControlDir() *controldir.FS {
 }
 
 // kernelNotifier implements [controldir.Kernel].
-type kernelNotifier struct{ fs *FS }
+type kernelNotifier struct{ mount *core }
 
-func (k kernelNotifier) Wake(w *conn.PollWaiters) { w.Wake(k.fs.kernel) }
+func (k kernelNotifier) Wake(w *conn.PollWaiters) { w.Wake(k.mount.kernel) }
 
-func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.fs.invalidations }
+func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.mount.invalidations }
 
 // lookupControl handles a LOOKUP of .lockfs or of a name below it.
 func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {

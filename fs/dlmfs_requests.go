@@ -159,8 +159,8 @@ func (f *FS) hasNamesIn(domain uint64) bool {
 // expireAtOtherMounts invalidates the kernel's cached entry for a name on the host's other dlmfs
 // mounts.
 func (f *FS) expireAtOtherMounts(parent uint64, name string) {
-	for _, g := range f.hostMounts.all() {
-		if g != f && g.rules.hasDomains {
+	for _, g := range f.hostMounts.cores() {
+		if g != f.core && g.rules.hasDomains {
 			g.expireName(parent, name)
 		}
 	}

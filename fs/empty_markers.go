@@ -11,7 +11,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
-	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -182,10 +181,7 @@ func (h *handle) noteEmptyClose(updatesTime bool) {
 	if !f.isEmptyMarker(ino) {
 		return
 	}
-	var closed emptyClose
-	if !nodeid.IsAlias(h.nodeID()) {
-		closed.origin = f
-	}
+	closed := emptyClose{origin: f.originOf(h.nodeID())}
 	if updatesTime {
 		closed.mtime = new(time.Now().UnixNano())
 	}

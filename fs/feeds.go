@@ -71,8 +71,8 @@ func (h *handle) requestWithFeed(c *lockd.Call, r lockd.Request, o openRequest) 
 	return errno(h.requestAsync(c, r), lockCall)
 }
 
-func (f *FS) findFeed(uid uint32, id uint64) *feed.Feed {
-	return f.feeds.Find(feed.Key{UID: uid, ID: id})
+func (m *core) findFeed(uid uint32, id uint64) *feed.Feed {
+	return m.feeds.Find(feed.Key{UID: uid, ID: id})
 }
 
 // findFeedMember returns the handle that an alias names by its feed and tag. It must be a handle of

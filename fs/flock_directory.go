@@ -22,12 +22,12 @@ import (
 // because blocking flock(2) takes several times as long as listing a small directory.
 const listingFlags = syscall.O_DIRECTORY | syscall.O_NONBLOCK
 
-func (f *FS) newFlockBlocker() *dirflock.Blocker {
+func (m *core) newFlockBlocker() *dirflock.Blocker {
 	return dirflock.New(dirflock.Options{
-		MountPoint: f.kernel.MountPoint(),
-		Dev:        f.dev,
-		PathOf:     func(ino uint64) string { return f.host.View().Path(ino) },
-		Logger:     f.log,
+		MountPoint: m.kernel.MountPoint(),
+		Dev:        m.dev,
+		PathOf:     func(ino uint64) string { return m.host.View().Path(ino) },
+		Logger:     m.log,
 	})
 }
 

@@ -224,11 +224,11 @@ func (t *handleTable) slot(id uint64) *handleSlot {
 
 // descriptorsOf returns the open descriptors of a file on this mount, whether or not they hold a
 // lock. It returns nil if the file is on another file system.
-func (f *FS) descriptorsOf(file process.File) (open []process.Descriptor) {
-	if file.Dev != f.dev {
+func (m *core) descriptorsOf(file process.File) (open []process.Descriptor) {
+	if file.Dev != m.dev {
 		return nil
 	}
-	for _, h := range f.handles.ofResource(f.inoOf(file.Ino)) {
+	for _, h := range m.handles.ofResource(m.inoOf(file.Ino)) {
 		if h.lock.File == file { // skip handles opened through other aliases
 			open = append(open, process.Descriptor{Opener: h.lock.Opener, File: file, Opened: h.lock.Opened})
 		}

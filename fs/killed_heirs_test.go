@@ -16,7 +16,7 @@ func TestHeirCountsOnlyIfItOutlivesTheOpener(t *testing.T) {
 	now := time.Hour
 	host := lockd.New(lockd.Config{Name: "test", Log: log.Member(), Now: func() int64 { return int64(now) }})
 	defer host.Close()
-	h := &handle{fs: &FS{host: host, hostMounts: NewHostMounts(host)}, ino: 2, holderPID: opener}
+	h := &handle{fs: New(Options{Host: host}), ino: 2, holderPID: opener}
 
 	h.noteOrderlyClose(opener)
 	now += minHeirTime / 2

@@ -81,7 +81,7 @@ func (h *handle) flushMappedWrites(c *lockd.Call) error {
 // noteLostMappedWrites records on every handle of a file, on all mounts, that mapped writes could
 // not be committed.
 func (f *FS) noteLostMappedWrites(ino uint64) {
-	for _, g := range f.hostMounts.all() {
+	for _, g := range f.hostMounts.cores() {
 		for _, h := range g.handles.ofResource(ino) {
 			h.mu.Lock()
 			h.ensureWork().hasLostMappedWrites = true

@@ -82,7 +82,7 @@ func (f *FS) lockOfProcess(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	var likely []*handle
 	owner := f.host.OwnerOf(c.PID)
 	for listener := range f.host.LikelyListeners(owner, ino) {
-		if h, ok := listener.(*handle); ok && h.fs == f {
+		if h, ok := listener.(*handle); ok && h.isOn(f.core) {
 			likely = append(likely, h)
 		}
 	}
