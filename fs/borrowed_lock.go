@@ -39,7 +39,7 @@ func (h *handle) borrowOwnLock(c *lockd.Call, o openRequest, try bool) syscall.E
 		return syscall.EACCES
 	}
 	c.ParkOnce() // findLender may read from /proc
-	lender, errno := h.fs.findLender(c, o)
+	lender, errno := h.fs.finder.findLender(c, o)
 	if errno != 0 {
 		return errno
 	}
@@ -72,11 +72,11 @@ func (h *handle) borrowOwnLock(c *lockd.Call, o openRequest, try bool) syscall.E
 
 // findLender returns the handle that the alias names by its feed and tag, or else the one with the
 // calling process's lock.
-func (f *FS) findLender(c *lockd.Call, o openRequest) (*handle, syscall.Errno) {
+func (lf *lockFinder) findLender(c *lockd.Call, o openRequest) (*handle, syscall.Errno) {
 	if o.feedID != 0 {
-		return f.findFeedMember(c.UID, o)
+		return lf.findFeedMember(c.UID, o)
 	}
-	lender, errno := f.ownLock(c, o.ino)
+	lender, errno := lf.ownLock(c, o.ino)
 	if errno == syscall.EINVAL {
 		return nil, syscall.ENOLCK
 	}

@@ -63,7 +63,7 @@ func (f *FS) lookupCreatingAlias(h *fuse.InHeader, name string, node aliasNode, 
 // ephemeral file that this host is releasing lazily counts as already deleted. This lets OPEN
 // create a new file in the same log entry that deletes the old one.
 func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
-	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
+	if f.rules.hasDomains && !f.dlmfs.acquireName(h, t.dir, t.name) {
 		return nil
 	}
 	v := f.host.View()

@@ -16,56 +16,61 @@ import (
 // This file handles name operations in the dlmfs view, where each host has its own set of names.
 // See dlmfs.Names.
 
+// dlmfsView says which names a mount with the dlmfs view shows.
+type dlmfsView struct {
+	*core
+}
+
 // acquireName handles a lookup in the dlmfs view, where each host lists only the names that its own
 // programs have used. It adds the name to this host's list, if the program has permission. It
 // returns false if the name has been removed on this host.
 //
 // A lookup by the daemon itself never adds a name, because it only serves to report a remote change
 // to the kernel.
-func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
-	view := f.host.View()
+func (dv *dlmfsView) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
+	view := dv.host.View()
 	n := view.Lookup(parent, name)
 	if n == nil || !dlmfs.IsInDomain(view, n) {
 		return true // there is no such name to acquire
 	}
-	c := f.call(h, nil)
-	if f.isOwnThread(h.Pid) || !f.mayKeepName(c, n) {
-		return !f.hostMounts.dlmfsNames.IsRemoved(n.Ino)
+	c := dv.call(h, nil)
+	if dv.isOwnThread(h.Pid) || !dv.mayKeepName(c, n) {
+		return !dv.hostMounts.dlmfsNames.IsRemoved(n.Ino)
 	}
-	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
+	return dv.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
 }
 
 // mayKeepName reports whether the caller may claim n's name, so that this host lists the name in
 // the dlmfs view. A claim is an NL lock that outlives the process. Like a persistent lock, it
 // therefore requires write permission and a writable mount.
-func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
-	v := f.permissions.VisibilityOf(c)
-	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
+func (dv *dlmfsView) mayKeepName(c *lockd.Call, n *state.Node) bool {
+	v := dv.permissions.VisibilityOf(c)
+	return !dv.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
 }
 
 // mayAcquireName reports whether looking up n could add it to this host's directory listings in the
 // dlmfs view (see acquireName). Such a lookup must reach the daemon, so the kernel must not serve
 // it from the cache.
-func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
-	if !f.rules.hasDomains || f.options.Restrictions.ReadOnly {
+func (dv *dlmfsView) mayAcquireName(view *state.View, n *state.Node) bool {
+	if !dv.rules.hasDomains || dv.options.Restrictions.ReadOnly {
 		return false
 	}
-	return dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
+	return dlmfs.IsInDomain(view, n) && !dv.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
 // isListed reports whether a node appears in directory listings. The dlmfs view lists a name only
 // after a program on this host has created it or looked it up.
-func (f *FS) isListed(ino uint64) bool {
-	return !f.rules.hasDomains || f.hostMounts.dlmfsNames.Has(ino)
+func (dv *dlmfsView) isListed(ino uint64) bool {
+	return !dv.rules.hasDomains || dv.hostMounts.dlmfsNames.Has(ino)
 }
 
 // generation returns the inode generation number to report to the kernel. It is unrelated to the
 // generation of a value.
-func (f *FS) generation(node uint64) uint64 {
-	if !f.rules.hasDomains || nodeid.IsAlias(node) {
+func (dv *dlmfsView) generation(node uint64) uint64 {
+	if !dv.rules.hasDomains || nodeid.IsAlias(node) {
 		return 1
 	}
-	return f.hostMounts.dlmfsNames.Generation(nodeid.Resource(node))
+	return dv.hostMounts.dlmfsNames.Generation(nodeid.Resource(node))
 }
 
 // makeDlmfsName creates a dlmfs domain (a directory) or a lock file in a domain. In the dlmfs view,
@@ -77,10 +82,10 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 	}
 
 	for {
-		n := f.nodeOfOtherHosts(h.NodeId, name)
+		n := f.dlmfs.nodeOfOtherHosts(h.NodeId, name)
 		if n == nil {
 			st := f.makeName(h, name, &statepb.Make{Perm: perm, Dir: dir}, out)
-			switch n = f.nodeOfOtherHosts(h.NodeId, name); {
+			switch n = f.dlmfs.nodeOfOtherHosts(h.NodeId, name); {
 			case st == fuse.OK:
 				f.hostMounts.dlmfsNames.Acquire(f.call(h, nil), out.NodeId, true)
 				return fuse.OK
@@ -93,7 +98,7 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 			return fuse.EACCES
 		}
 		if f.hostMounts.dlmfsNames.Acquire(f.call(h, nil), n.Ino, true) {
-			f.expireAtOtherMounts(h.NodeId, name)
+			f.dlmfs.expireAtOtherMounts(h.NodeId, name)
 			f.fillEntry(out, n.Ino, n)
 			return fuse.OK
 		}
@@ -102,9 +107,9 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 
 // nodeOfOtherHosts returns the named node if it exists in the tree but is not among the names that
 // this host shows in the dlmfs view. Otherwise it returns nil.
-func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
-	n := f.host.View().Lookup(parent, name)
-	if n == nil || f.hostMounts.dlmfsNames.Has(n.Ino) {
+func (dv *dlmfsView) nodeOfOtherHosts(parent uint64, name string) *state.Node {
+	n := dv.host.View().Lookup(parent, name)
+	if n == nil || dv.hostMounts.dlmfsNames.Has(n.Ino) {
 		return nil
 	}
 	return n
@@ -120,9 +125,9 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 	case n == nil || names.IsRemoved(n.Ino):
 		f.expireName(h.NodeId, name)
 		return fuse.ENOENT
-	case dir && f.hasNamesIn(n.Ino):
+	case dir && f.dlmfs.hasNamesIn(n.Ino):
 		return fuse.Status(syscall.ENOTEMPTY)
-	case names.IsInUse(n.Ino) && (!f.awaitOtherMounts(f.call(h, nil), n.Ino) || names.IsInUse(n.Ino)):
+	case names.IsInUse(n.Ino) && (!f.freshness.awaitOtherMounts(f.call(h, nil), n.Ino) || names.IsInUse(n.Ino)):
 		// The name is still in use, even though the other mounts have had time to handle their
 		// pending RELEASEs. See retryBusy.
 		return fuse.Status(syscall.EBUSY)
@@ -141,15 +146,15 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 		return st
 	}
 
-	f.expireAtOtherMounts(h.NodeId, name)
+	f.dlmfs.expireAtOtherMounts(h.NodeId, name)
 	return fuse.OK
 }
 
 // hasNamesIn reports whether the dlmfs view on this host lists any files in a domain (a top-level
 // directory). Files that only other hosts have used are not listed.
-func (f *FS) hasNamesIn(domain uint64) bool {
-	for n := range f.host.View().ReadDir(domain, "") {
-		if f.hostMounts.dlmfsNames.Has(n.Ino) {
+func (dv *dlmfsView) hasNamesIn(domain uint64) bool {
+	for n := range dv.host.View().ReadDir(domain, "") {
+		if dv.hostMounts.dlmfsNames.Has(n.Ino) {
 			return true
 		}
 	}
@@ -158,9 +163,9 @@ func (f *FS) hasNamesIn(domain uint64) bool {
 
 // expireAtOtherMounts invalidates the kernel's cached entry for a name on the host's other dlmfs
 // mounts.
-func (f *FS) expireAtOtherMounts(parent uint64, name string) {
-	for _, g := range f.hostMounts.cores() {
-		if g != f.core && g.rules.hasDomains {
+func (dv *dlmfsView) expireAtOtherMounts(parent uint64, name string) {
+	for _, g := range dv.hostMounts.cores() {
+		if g != dv.core && g.rules.hasDomains {
 			g.expireName(parent, name)
 		}
 	}

@@ -106,14 +106,14 @@ func TestFailedRenameInAnotherViewKeepsDlmfsNames(t *testing.T) {
 
 	move := fuse.RenameIn{InHeader: header(rootIno, 0), Newdir: rootIno}
 	r.wantStatus("rename", r.lock.Rename(nil, &move, "domain", "other"), fuse.EBUSY)
-	if locks := r.host.Locks(domain); !r.dlmfs.isListed(domain) || len(locks) != 1 || locks[0].UID != 7 {
-		t.Errorf("after the failed rename: listed = %v, locks = %+v; want it listed with user 7's lock", r.dlmfs.isListed(domain), locks)
+	if locks := r.host.Locks(domain); !r.dlmfs.dlmfs.isListed(domain) || len(locks) != 1 || locks[0].UID != 7 {
+		t.Errorf("after the failed rename: listed = %v, locks = %+v; want it listed with user 7's lock", r.dlmfs.dlmfs.isListed(domain), locks)
 	}
 
 	h = header(domain, 0)
 	r.wantStatus("unlink", r.lock.Unlink(nil, &h, "666"), fuse.OK)
 	r.wantStatus("rename", r.lock.Rename(nil, &move, "domain", "other"), fuse.OK)
-	if locks := r.host.Locks(domain); r.dlmfs.isListed(domain) || len(locks) != 0 {
-		t.Errorf("after the rename: listed = %v, locks = %+v; want it unlisted and unlocked", r.dlmfs.isListed(domain), locks)
+	if locks := r.host.Locks(domain); r.dlmfs.dlmfs.isListed(domain) || len(locks) != 0 {
+		t.Errorf("after the rename: listed = %v, locks = %+v; want it unlisted and unlocked", r.dlmfs.dlmfs.isListed(domain), locks)
 	}
 }

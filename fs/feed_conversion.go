@@ -36,7 +36,7 @@ func (c *feedConversion) noteNotice(n *notice.Notice) (isOutcome bool) {
 // openConversion handles the OPEN of an alias with the convert= or cancel option. The descriptor
 // that it returns is an empty file.
 func (f *FS) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	h, errno := f.findFeedMember(in.Uid, a.openRequest())
+	h, errno := f.finder.findFeedMember(in.Uid, a.openRequest())
 	if errno != 0 {
 		return fuse.Status(errno)
 	}

@@ -57,7 +57,7 @@ func (f *FS) openFollowStream(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *
 func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, buf []byte) (fuse.ReadResult, fuse.Status) {
 	n, errno := file.Read(f.call(&in.InHeader, cancel), 0, buf[:min(len(buf), int(in.Size))])
 	if feed.HasSuccess(buf[:n]) {
-		f.awaitKernel(&in.InHeader, cancel)
+		f.freshness.awaitKernel(&in.InHeader, cancel)
 	}
 	return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
 }
@@ -77,8 +77,8 @@ func (m *core) findFeed(uid uint32, id uint64) *feed.Feed {
 
 // findFeedMember returns the handle that an alias names by its feed and tag. It must be a handle of
 // the alias's own file.
-func (f *FS) findFeedMember(uid uint32, o openRequest) (*handle, syscall.Errno) {
-	file := f.findFeed(uid, o.feedID)
+func (lf *lockFinder) findFeedMember(uid uint32, o openRequest) (*handle, syscall.Errno) {
+	file := lf.findFeed(uid, o.feedID)
 	if file == nil {
 		return nil, syscall.ENXIO
 	}

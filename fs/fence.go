@@ -22,8 +22,8 @@ const fencingXattr = state.XattrPrefix + "fencing"
 // describeFencing returns the value of the user.lockfs.fencing attribute, which names the fence
 // that would apply to an EX lock. If this host would refuse the caller such a lock, the value also
 // gives the reason.
-func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
-	fence, refusal := f.host.ExplainFence(c, ino)
+func (li *lockInspector) describeFencing(c *lockd.Call, ino uint64) []byte {
+	fence, refusal := li.host.ExplainFence(c, ino)
 	if refusal != nil {
 		return []byte(fence.String() + " refused: " + refusal.Error())
 	}
@@ -40,9 +40,9 @@ const maxVictimsText = 48 << 10
 //	process pid=4711 comm=backup lost=1
 //
 // The line of a host that does not tell has only its name.
-func (f *FS) describeVictims(c *lockd.Call, n *state.Node) string {
+func (li *lockInspector) describeVictims(c *lockd.Call, n *state.Node) string {
 	var text []byte
-	for _, a := range f.host.FindVictims(c, n.Ino) {
+	for _, a := range li.host.FindVictims(c, n.Ino) {
 		var processes []byte
 		omitted := 0
 		for _, p := range a.Processes {
@@ -77,7 +77,7 @@ func (f *FS) describeVictims(c *lockd.Call, n *state.Node) string {
 // and retries. This mount needs no such wait, because it handles closes in order.
 func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) error {
 	err := f.host.ChangeFence(c, ino, command)
-	if errors.Is(err, lockd.ErrBusy) && f.awaitOtherMounts(c, ino) {
+	if errors.Is(err, lockd.ErrBusy) && f.freshness.awaitOtherMounts(c, ino) {
 		return f.host.ChangeFence(c, ino, command)
 	}
 	return err

@@ -50,7 +50,7 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	st := h.flock(cancel, in, wait)
 	if st == fuse.OK && in.Lk.Typ != syscall.F_UNLCK {
 		// The lease may expire while we wait for the kernel, so check the lock afterwards.
-		f.awaitKernel(&in.InHeader, cancel)
+		f.freshness.awaitKernel(&in.InHeader, cancel)
 		st = status(f.host.CheckLock(&h.lock), flockCall)
 	}
 	return st

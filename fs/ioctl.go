@@ -52,7 +52,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 	if in.Cmd == ioc.CmdRelease || reportsLoss() {
 		return fuse.OK
 	}
-	f.awaitKernel(&in.InHeader, cancel)
+	f.freshness.awaitKernel(&in.InHeader, cancel)
 	if h != nil && needsLock(in.Cmd) && h.isLost(0) { // the lease may have expired during the waits
 		return fuse.EIO
 	}
@@ -83,7 +83,7 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 	reply = reply[:size]
 	switch cmd { // these work on any descriptor of the mount
 	case ioc.CmdCheck:
-		return fuse.Status(f.ioctlCheck(c, payload, reply))
+		return fuse.Status(f.inspector.ioctlCheck(c, payload, reply))
 	case ioc.CmdAlone:
 		return fuse.Status(f.ioctlSoleReleaser(c, payload, reply))
 	}
@@ -309,7 +309,7 @@ func (h *handle) ioctlSequencer(_ *lockd.Call, payload, reply []byte) syscall.Er
 }
 
 // ioctlCheck reports whether the lock identified by a sequencer is still held.
-func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (li *lockInspector) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	q, err := ioc.DecodeCheck(payload)
 	if err != nil {
 		return syscall.EINVAL
@@ -319,7 +319,7 @@ func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 		return syscall.EINVAL
 	}
 
-	held, newest, err := f.checkSequencer(c, s)
+	held, newest, err := li.checkSequencer(c, s)
 	if err != nil {
 		return errno(err, treeCall)
 	}

@@ -116,7 +116,7 @@ func (f *FS) isMisnamedFileFree(c *lockd.Call, ino uint64, mode queue.Mode) bool
 		return false
 	}
 	f.host.AskForHolders(c, ino)
-	held := f.summarizeLocks(c, ino).mode
+	held := f.inspector.summarizeLocks(c, ino).mode
 	return !held.Valid() || queue.Compatible(held, mode)
 }
 

@@ -23,7 +23,7 @@ import (
 // Link creates a hard link. The new name must be in the same directory as the existing one.
 func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	if isStandIn(in.Oldnodeid) {
-		return f.refuseStandIn(&in.InHeader)
+		return f.freshness.refuseStandIn(&in.InHeader)
 	}
 	view := f.host.View()
 	if !f.rules.hasLinks || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {

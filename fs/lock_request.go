@@ -57,7 +57,7 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 			}
 		case retried:
 			return err
-		case f.awaitOtherMounts(c, ino):
+		case f.freshness.awaitOtherMounts(c, ino):
 			retried = true
 		default:
 			select {

@@ -35,7 +35,7 @@ func (f *FS) catchUpForAbsence(h *fuse.InHeader, name string) fuse.Status {
 	case isCreating && f.isDecidedByLog(h, name, creation):
 		return fuse.OK
 	case isCreating: // it would wait as long for its MKNOD, even without a lease
-		return f.awaitLatestState(h)
+		return f.freshness.awaitLatestState(h)
 	}
 	return status(f.host.AwaitLinearizableInLease(f.call(h, nil)), treeCall)
 }

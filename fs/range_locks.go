@@ -100,7 +100,7 @@ func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.Lk
 
 	h.addRangeOwner(in.Owner)
 	h.noteSync(r.PID)
-	h.fs.awaitKernel(&in.InHeader, cancel)
+	h.fs.freshness.awaitKernel(&in.InHeader, cancel)
 	return status(h.fs.host.CheckSession(session), rangeCall)
 }
 

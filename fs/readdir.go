@@ -86,7 +86,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	if st := f.awaitEphemeral(&in.InHeader, cancel, n.Ino, ""); st != fuse.OK {
 		return st
 	}
-	f.awaitInvalidations(&in.InHeader, cancel)
+	f.freshness.awaitInvalidations(&in.InHeader, cancel)
 	if f.mayCacheListing(n) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
@@ -141,7 +141,7 @@ type addEntry func(fuse.DirEntry) bool
 // a directory's descriptor can also request its lock.
 func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 	if in.Offset == 0 {
-		if st := f.awaitIfLinearizable(&in.InHeader); st != fuse.OK {
+		if st := f.freshness.awaitIfLinearizable(&in.InHeader); st != fuse.OK {
 			return st
 		}
 	}
@@ -195,7 +195,7 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 
 	d.seek(max(offset, firstEntry))
 	for name, n := range d.view.Entries(d.ino, d.lastName) {
-		if !f.isListed(n.Ino) {
+		if !f.dlmfs.isListed(n.Ino) {
 			d.nextOffset++
 			d.lastName = name
 			continue

@@ -142,7 +142,7 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 		return nil, fuse.OK
 	}
 	if isStandIn(node) {
-		return nil, r.refuseStandIn(h)
+		return nil, r.freshness.refuseStandIn(h)
 	}
 	if !r.canStat(h, node) {
 		return nil, fuse.EACCES

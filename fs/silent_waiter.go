@@ -6,7 +6,10 @@ package fs
 import (
 	"cmp"
 	"slices"
+	"sync"
 
+	"github.com/lockfs/lockfs/fs/internal/controldir"
+	"github.com/lockfs/lockfs/fs/internal/recent"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -14,16 +17,25 @@ import (
 // maxReportsScanned limits the search for the waits below a directory.
 const maxReportsScanned = 1 << 14
 
+// lockInspector describes the locks that all hosts have on a resource.
+type lockInspector struct {
+	*core
+	control *controldir.FS
+
+	summaries recent.Results[uint64, lockSummary] // by inode number
+	summaryMu sync.Mutex                          // serializes scans of crowds, so that callers share one
+}
+
 // findSilentWaiter returns the unresponsive host with the earliest wait on n's path, or "".
-func (f *FS) findSilentWaiter(c *lockd.Call, n *state.Node) string {
-	v := f.host.View()
-	probed := []uint64{f.host.Session()}
+func (li *lockInspector) findSilentWaiter(c *lockd.Call, n *state.Node) string {
+	v := li.host.View()
+	probed := []uint64{li.host.Session()}
 	for _, w := range waitsOnPath(v, n) {
 		host := v.HostOf(w.Session)
 		if host == "" || slices.Contains(probed, w.Session) {
 			continue
 		}
-		if f.host.IsUnresponsive(c, w.Session) {
+		if li.host.IsUnresponsive(c, w.Session) {
 			return host
 		}
 		probed = append(probed, w.Session)

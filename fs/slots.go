@@ -103,14 +103,14 @@ func (f *FS) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) err
 // isStalledSlotQueue reports whether a file is a semaphore's queue, and has no head because of a host
 // that does not respond. Without that host's reports, the waiters cannot tell this from a queue that
 // is moving fast, or waiting for a lock on the directory.
-func (f *FS) isStalledSlotQueue(c *lockd.Call, ino uint64) bool {
-	v := f.host.View()
+func (li *lockInspector) isStalledSlotQueue(c *lockd.Call, ino uint64) bool {
+	v := li.host.View()
 	n := v.Node(ino)
 	if n == nil || n.Name != slotQueueName || !v.HasSlots(n) {
 		return false
 	}
-	if locks := f.summarizeLocks(c, ino); locks.holders > 0 || locks.waiters == 0 {
+	if locks := li.summarizeLocks(c, ino); locks.holders > 0 || locks.waiters == 0 {
 		return false
 	}
-	return f.findSilentBlocker(c, n) != "" || f.findSilentWaiter(c, n) != ""
+	return li.findSilentBlocker(c, n) != "" || li.findSilentWaiter(c, n) != ""
 }

@@ -5,6 +5,7 @@ import (
 	"syscall"
 
 	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/sequencer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -15,11 +16,18 @@ import (
 // This file gives programs the fencing token and the sequencer of their lock, and validates
 // sequencers.
 
+// lockFinder finds the handle with a caller's lock, for a request that does not name that handle.
+type lockFinder struct {
+	*core
+
+	turns await.UserTurns // see ownLock
+}
+
 // describeOwnLock returns the contents of name@token or name@sequencer, which describe the calling
 // process's lock on n. See ownLock.
-func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]byte, syscall.Errno) {
+func (lf *lockFinder) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]byte, syscall.Errno) {
 	c.ParkOnce() // ownLock reads from /proc
-	h, errno := f.ownLock(c, n.Ino)
+	h, errno := lf.ownLock(c, n.Ino)
 	if errno != 0 {
 		return nil, errno
 	}
@@ -34,7 +42,7 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 }
 
 // fewHandles is the largest number of handles that are searched immediately for a caller's lock.
-// Longer searches are queued and run round-robin by user (see FS.tokenTurns), so that one user
+// Longer searches are queued and run round-robin by user (see lockFinder.turns), so that one user
 // cannot delay the others.
 const fewHandles = 64
 
@@ -44,16 +52,16 @@ const fewHandles = 64
 //
 // A thread whose own lock was lost gets EIO even if another thread of its process has the lock by
 // now. Otherwise it would continue its work with its successor's token.
-func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
-	own, errno := f.lockOfProcess(c, ino)
+func (lf *lockFinder) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
+	own, errno := lf.lockOfProcess(c, ino)
 	if errno != 0 || own.lock.Opener == c.PID {
 		return own, errno
 	}
 	if opener := process.Tgid(own.lock.Opener); opener != 0 && opener != process.Tgid(c.PID) {
 		return own, 0 // inherited
 	}
-	for _, h := range f.handles.ofResource(ino) {
-		if h.lock.Opener == c.PID && h.lock.Err() != nil && f.host.OwnerOf(c.PID).Has(h.holderDescriptor()) {
+	for _, h := range lf.handles.ofResource(ino) {
+		if h.lock.Opener == c.PID && h.lock.Err() != nil && lf.host.OwnerOf(c.PID).Has(h.holderDescriptor()) {
 			return nil, syscall.EIO
 		}
 	}
@@ -62,37 +70,37 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 
 // lockOfProcess is ownLock without regard to threads. If the resource has at least lockd.CrowdSize
 // handles, it checks the likely candidates first, and scans all only if none of those matches.
-func (f *FS) lockOfProcess(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
+func (lf *lockFinder) lockOfProcess(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if process.InOtherNamespace(c.PID) {
 		return nil, syscall.EINVAL
 	}
-	if handles := f.handles.firstOfResource(ino, fewHandles+1); len(handles) <= fewHandles {
-		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
+	if handles := lf.handles.firstOfResource(ino, fewHandles+1); len(handles) <= fewHandles {
+		return lf.ownLockAmong(lf.host.OwnerOf(c.PID), handles)
 	}
 
-	leave, errno := f.tokenTurns.Enter(c)
+	leave, errno := lf.turns.Enter(c)
 	if errno != 0 {
 		return nil, errno
 	}
 	defer leave()
-	if handles := f.handles.firstOfResource(ino, lockd.CrowdSize); len(handles) < lockd.CrowdSize {
-		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
+	if handles := lf.handles.firstOfResource(ino, lockd.CrowdSize); len(handles) < lockd.CrowdSize {
+		return lf.ownLockAmong(lf.host.OwnerOf(c.PID), handles)
 	}
 
 	var likely []*handle
-	owner := f.host.OwnerOf(c.PID)
-	for listener := range f.host.LikelyListeners(owner, ino) {
-		if h, ok := listener.(*handle); ok && h.isOn(f.core) {
+	owner := lf.host.OwnerOf(c.PID)
+	for listener := range lf.host.LikelyListeners(owner, ino) {
+		if h, ok := listener.(*handle); ok && h.isOn(lf.core) {
 			likely = append(likely, h)
 		}
 	}
-	if own, errno := f.ownLockAmong(owner, likely); errno == 0 {
+	if own, errno := lf.ownLockAmong(owner, likely); errno == 0 {
 		return own, 0
 	}
-	return f.ownLockAmong(f.host.OwnerOf(c.PID), f.handles.ofResource(ino))
+	return lf.ownLockAmong(lf.host.OwnerOf(c.PID), lf.handles.ofResource(ino))
 }
 
-func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ syscall.Errno) {
+func (lf *lockFinder) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ syscall.Errno) {
 	lost := false
 	for _, h := range handles {
 		if h.lock.Mode() == queue.None && h.lock.Err() == nil {
@@ -102,7 +110,7 @@ func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ 
 			continue
 		}
 		switch {
-		case f.host.CheckLock(&h.lock) != nil:
+		case lf.host.CheckLock(&h.lock) != nil:
 			lost = true
 		case own != nil:
 			return nil, syscall.EINVAL
@@ -142,17 +150,17 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 // checkSequencer reports whether the lock that a sequencer identifies is still held with the same
 // token. It also returns the highest token that this host knows of for the resource. The error is
 // EACCES if the caller would not be allowed to stat(2) s.Path.
-func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
-	if err := f.host.AwaitLinearizable(c); err != nil {
+func (li *lockInspector) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
+	if err := li.host.AwaitLinearizable(c); err != nil {
 		return false, 0, err
 	}
-	n, isHidden := f.permissions.VisibilityOf(c).Resolve(s.Path)
+	n, isHidden := li.permissions.VisibilityOf(c).Resolve(s.Path)
 	switch {
 	case isHidden:
 		return false, 0, syscall.EACCES
 	case n == nil:
 		return false, 0, nil
 	}
-	held, err = f.host.ConfirmLock(c, lockd.LockRef{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
-	return held, f.summarizeLocks(c, n.Ino).token, err
+	held, err = li.host.ConfirmLock(c, lockd.LockRef{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
+	return held, li.summarizeLocks(c, n.Ino).token, err
 }

@@ -1,0 +1,13 @@
+// This file wires up the components of a mount. Each one embeds the shared core, and has pointers to
+// the other components that it calls.
+
+package fs
+
+// connectParts initializes the components of a new mount and links them to each other.
+func (f *FS) connectParts() {
+	f.control = f.newControlDir()
+	f.freshness = freshness{core: f.core}
+	f.inspector = lockInspector{core: f.core, control: f.control}
+	f.finder = lockFinder{core: f.core}
+	f.dlmfs = dlmfsView{core: f.core}
+}
