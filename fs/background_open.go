@@ -163,7 +163,7 @@ func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscal
 			continue
 		}
 		if errno != 0 && isNew {
-			f.deleteUnlockedEphemeral(ino)
+			f.ephemeral.deleteIfUnlocked(ino)
 		}
 		return h, errno
 	}
@@ -222,7 +222,7 @@ func (b *backgroundOpen) requestLock(c *lockd.Call, ino uint64, proven permissio
 		return nil, errno(err, lockCall)
 	}
 
-	f.emptyFiles.createdSlot(ino).CompareAndSwap(ino, 0)
+	f.emptyFiles.takeCreation(ino)
 	h.bindAlias(o.aliasFile)
 	f.staleSizes.FileOpened(b.in.NodeId)
 	h.applyOptions(o)

@@ -54,7 +54,7 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 		return true
 	}
 	n := f.node(ino)
-	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
+	return n != nil && n.UID == in.Uid && f.emptyFiles.isJustCreated(ino)
 }
 
 // checkWriteMayWait must be called before a buffered write blocks, because a blocked write ties up

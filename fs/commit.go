@@ -216,7 +216,7 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 // that holds them is still alive.
 func (h *handle) commitUnbuffered(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
-	return h.fs.retryWithRetention(c, h.ino, func() error {
+	return h.fs.unlinked.retryWithRetention(c, h.ino, func() error {
 		session, err := h.checkRanges(owner)
 		switch {
 		case err != nil:

@@ -51,7 +51,7 @@ const maxTryLockAttempts = 6
 // lookupCreatingAlias handles the LOOKUP of an alias with the create option. It treats a file that
 // is being deleted as missing. Waiting for the deletion is left to OPEN, which has a timeout.
 func (f *FS) lookupCreatingAlias(h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
-	ino := f.findEphemeral(node.target.dir, node.target.name)
+	ino := f.ephemeral.find(node.target.dir, node.target.name)
 	isBeingDeleted := ino != 0 && f.hostMounts.pendingOps.DoneOf(ino) != nil && !f.host.IsHeld(ino)
 	if n := f.findTarget(h, node.target); n != nil && !n.Symlink && !isBeingDeleted {
 		node.node = n.Ino | lockBitOf(n)
@@ -108,7 +108,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		st := f.openFile(cancel, in, o, out)
 		if st != fuse.Status(syscall.ESTALE) {
 			if st != fuse.OK && isNew {
-				f.deleteUnlockedEphemeral(ino)
+				f.ephemeral.deleteIfUnlocked(ino)
 			}
 			return st
 		}
@@ -162,11 +162,11 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout t
 	case err != nil && !errors.Is(err, state.Exists):
 		return 0, false, errno(err, lockCall)
 	case err == nil:
-		f.emptyFiles.createdSlot(res.Ino).Store(res.Ino)
+		f.emptyFiles.noteCreation(res.Ino)
 	}
 
 	if errno := f.checkMisnamedFile(c, a); errno != 0 { // it may have been created meanwhile
-		f.deleteUnlockedEphemeral(res.Ino)
+		f.ephemeral.deleteIfUnlocked(res.Ino)
 		return 0, false, errno
 	}
 
@@ -250,19 +250,19 @@ func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	return uid, gid
 }
 
-// deleteUnlockedEphemeral deletes an ephemeral file after the lock request for which it was created
+// deleteIfUnlocked deletes an ephemeral file after the lock request for which it was created
 // has failed. This is needed if another host had locked a directory above the file: the file was
 // then created without a host lock, so no release would ever delete it. The function takes and
 // releases an NL lock, which deletes the file unless somebody else is using it by then.
 // Requests that fail after the OPEN has returned are left to lockd/internal/keys.
-func (f *FS) deleteUnlockedEphemeral(ino uint64) {
-	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
+func (ef *ephemeralFiles) deleteIfUnlocked(ino uint64) {
+	if v := ef.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return
 	}
-	done := f.hostMounts.pendingOps.Start(ino)
-	f.background.Go(func() {
+	done := ef.hostMounts.pendingOps.Start(ino)
+	ef.background.Go(func() {
 		defer done()
-		if kept, _ := stalecall.Pin(f.host, nil, ino); kept != nil {
+		if kept, _ := stalecall.Pin(ef.host, nil, ino); kept != nil {
 			kept.Release()
 		}
 	})
@@ -297,7 +297,7 @@ func (h *handle) bindAlias(former uint64) {
 // mayReleaseLazily reports whether a release that has just started may be left to complete lazily.
 // If so, later lookups need not wait for the cluster to apply it. Only files opened with the create
 // option qualify.
-func (h *handle) mayReleaseLazily() bool {
-	a, _ := h.fs.aliases.Get(h.nodeID())
-	return (a.Create || h.isOfChannel()) && h.fs.host.IsReleasingLazily(h.ino)
+func (ef *ephemeralFiles) mayReleaseLazily(h *handle) bool {
+	a, _ := ef.aliases.Get(h.nodeID())
+	return (a.Create || h.isOfChannel()) && ef.host.IsReleasingLazily(h.ino)
 }

@@ -102,7 +102,7 @@ func (g guardedFS) checkOpen(in *fuse.OpenIn) error {
 	// O_EXCL, as by `sed -i`.
 	ino := nodeid.Resource(in.NodeId)
 	isReadWrite := in.Flags&(syscall.O_ACCMODE|syscall.O_APPEND) == syscall.O_RDWR
-	isNew := g.fs.emptyFiles.createdSlot(ino).Load() == ino
+	isNew := g.fs.emptyFiles.isJustCreated(ino)
 	if !isReadWrite || isNew || !g.fs.rules.openModes[syscall.O_RDWR].Writes() {
 		return nil
 	}

@@ -30,6 +30,9 @@ const emptyCloseInterval = time.Second
 // files to signal each other, as in `: >done`. Closing one commits nothing, so an extra log entry
 // is needed to notify watchers on other hosts. These entries are rate-limited.
 type emptyFiles struct {
+	*core
+	unlinked *unlinkedFiles
+
 	justCreated [64]atomic.Uint64 // inodes created here but not opened yet, by inode modulo 64
 
 	mu      sync.Mutex
@@ -54,6 +57,15 @@ type emptyClose struct {
 	origin any    // the latest one's lockd.Call.Origin
 	mtime  *int64 // nil if none of them has truncated the file
 }
+
+// noteCreation records that this mount has created a file, whose OPEN is yet to come.
+func (e *emptyFiles) noteCreation(ino uint64) { e.createdSlot(ino).Store(ino) }
+
+// isJustCreated reports whether noteCreation has been called for a file, and takeCreation has not.
+func (e *emptyFiles) isJustCreated(ino uint64) bool { return e.createdSlot(ino).Load() == ino }
+
+// takeCreation is like isJustCreated, for the OPEN.
+func (e *emptyFiles) takeCreation(ino uint64) bool { return e.createdSlot(ino).CompareAndSwap(ino, 0) }
 
 func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
 	return &e.justCreated[ino%uint64(len(e.justCreated))]
@@ -140,16 +152,16 @@ func (e *emptyFiles) allMarkers() []*marker {
 	return slices.Collect(maps.Values(e.markers))
 }
 
-// touchEmptyFile implements O_TRUNC in the posix view for a file that has never had a value. There
+// touch implements O_TRUNC in the posix view for a file that has never had a value. There
 // is nothing to truncate, but the mtime must change, as on a local file system. A file that this
 // open has just created is left alone.
-func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
-	if f.emptyFiles.createdSlot(ino).Load() == ino {
+func (e *emptyFiles) touch(c *lockd.Call, ino uint64) syscall.Errno {
+	if e.isJustCreated(ino) {
 		return 0
 	}
 	op := &statepb.SetAttr{Ino: ino, Mtime: new(time.Now().UnixNano())}
-	return errno(f.retryWithRetention(c, ino, func() error {
-		_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
+	return errno(e.unlinked.retryWithRetention(c, ino, func() error {
+		_, err := e.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
 		return err
 	}), treeCall)
 }
@@ -164,10 +176,10 @@ func marksFile(flags uint32) bool {
 
 // noteEmptyOpen prepares for the close of a file that has never had a value. A borrower's close is
 // announced only for the sake of the mtime.
-func (h *handle) noteEmptyOpen(truncates, isBorrower bool) {
-	updatesTime := truncates && h.fs.rules.truncate == truncateInBuffer
+func (e *emptyFiles) noteEmptyOpen(h *handle, truncates, isBorrower bool) {
+	updatesTime := truncates && e.rules.truncate == truncateInBuffer
 	if updatesTime {
-		h.fs.emptyFiles.noteTruncation(h.ino)
+		e.noteTruncation(h.ino)
 	}
 	if updatesTime || !isBorrower {
 		h.setFlag(openedEmpty)
@@ -176,36 +188,34 @@ func (h *handle) noteEmptyOpen(truncates, isBorrower bool) {
 
 // noteEmptyClose tells watchers on other hosts, in the background, that the handle's file was
 // closed. It does so only for a file that has never had a value, where no commit would notify them.
-func (h *handle) noteEmptyClose(updatesTime bool) {
-	f, ino := h.fs, h.ino
-	if !f.isEmptyMarker(ino) {
+func (e *emptyFiles) noteEmptyClose(h *handle, updatesTime bool) {
+	ino := h.ino
+	if !e.isEmptyMarker(ino) {
 		return
 	}
-	closed := emptyClose{origin: f.originOf(h.nodeID())}
+	closed := emptyClose{origin: e.originOf(h.nodeID())}
 	if updatesTime {
 		closed.mtime = new(time.Now().UnixNano())
 	}
-	if m, isNew := f.emptyFiles.noteClose(ino, closed); isNew {
-		f.background.Go(func() { f.announceEmptyCloses(m) })
+	if m, isNew := e.noteClose(ino, closed); isNew {
+		e.background.Go(func() { e.announceEmptyCloses(m) })
 	}
 }
 
-// prepareExplicitTime is called before a program sets a file's mtime. It keeps the time of an earlier
-// truncation from replacing that one, as it otherwise would in `cp -p`, or in `: >FILE; touch -d`.
-func (f *FS) prepareExplicitTime(in *fuse.InHeader, ino uint64) {
-	for _, mount := range f.hostMounts.all() {
-		mount.emptyFiles.takeTruncation(ino)
-		if m := mount.emptyFiles.findMarker(ino); m != nil {
-			f.park(in)
-			mount.emptyFiles.dropPendingTime(m)
-		}
+// dropTruncationTime keeps the time of an earlier truncation from becoming the file's mtime. It calls
+// park before it blocks.
+func (e *emptyFiles) dropTruncationTime(ino uint64, park func()) {
+	e.takeTruncation(ino)
+	if m := e.findMarker(ino); m != nil {
+		park()
+		e.dropPendingTime(m)
 	}
 }
 
 // isEmptyMarker reports whether closing a file needs a log entry just to notify watchers on other
 // hosts. That is true of a file that has never had a value and has not been unlinked.
-func (f *FS) isEmptyMarker(ino uint64) bool {
-	n := f.host.View().Node(ino)
+func (e *emptyFiles) isEmptyMarker(ino uint64) bool {
+	n := e.host.View().Node(ino)
 	return hasNeverHadValue(n) && !n.IsUnlinked()
 }
 
@@ -214,12 +224,12 @@ func hasNeverHadValue(n *state.Node) bool { return n != nil && n.Generation == 0
 
 // announceEmptyCloses notifies watchers on other hosts of the closes of an empty file, at most once
 // per emptyCloseInterval. It returns after an interval in which the file was not closed.
-func (f *FS) announceEmptyCloses(m *marker) {
-	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
-		f.announceClose(m)
+func (e *emptyFiles) announceEmptyCloses(m *marker) {
+	for isOver := false; !isOver; isOver = e.forgetUnlessClosed(m) {
+		e.announceClose(m)
 		select {
 		case <-time.After(emptyCloseInterval):
-		case <-f.ctx.Done():
+		case <-e.ctx.Done():
 		}
 	}
 }
@@ -227,42 +237,42 @@ func (f *FS) announceEmptyCloses(m *marker) {
 // announceClose writes a log entry to tell watchers about the latest close of an empty file, unless
 // they already know. If another goroutine is already writing that entry, announceClose waits for it
 // to finish.
-func (f *FS) announceClose(m *marker) {
+func (e *emptyFiles) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
-	closed := f.emptyFiles.takeClose(m)
-	if closed == nil || f.ctx.Err() != nil || !f.isEmptyMarker(m.ino) {
+	closed := e.takeClose(m)
+	if closed == nil || e.ctx.Err() != nil || !e.isEmptyMarker(m.ino) {
 		return
 	}
 	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: m.ino, ByWriter: true, Mtime: closed.mtime}}
-	if _, err := f.host.Execute(&lockd.Call{Origin: closed.origin}, &statepb.Command{Op: op}); err != nil {
-		f.log.Debug("cannot notify watchers of a close", "ino", m.ino, "err", err)
+	if _, err := e.host.Execute(&lockd.Call{Origin: closed.origin}, &statepb.Command{Op: op}); err != nil {
+		e.log.Debug("cannot notify watchers of a close", "ino", m.ino, "err", err)
 	}
 	if closed.mtime != nil {
-		f.dropCachedAttr(m.ino) // the origin's mount gets no invalidation
+		e.dropCachedAttr(m.ino) // the origin's mount gets no invalidation
 	}
 }
 
 // announcePendingClose is called before a file is removed or renamed. Notifications for the close
 // of an empty file are rate-limited, so one may still be pending. announcePendingClose sends it
 // immediately, so that watchers see the events in order.
-func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
-	if m := f.emptyFiles.findMarker(ino); m != nil {
-		f.park(h)
-		f.announceClose(m)
+func (e *emptyFiles) announcePendingClose(h *fuse.InHeader, ino uint64) {
+	if m := e.findMarker(ino); m != nil {
+		e.park(h)
+		e.announceClose(m)
 	}
 }
 
 // announcePendingCloses sends all pending notifications that tell watchers that an empty file was
 // closed. It is called before the daemon stops serving the mount, and waits for at most
 // emptyCloseInterval.
-func (f *FS) announcePendingCloses() {
+func (e *emptyFiles) announcePendingCloses() {
 	var announcing await.Operations
-	for _, m := range f.emptyFiles.allMarkers() {
+	for _, m := range e.allMarkers() {
 		done := announcing.Start(m.ino)
 		go func() {
 			defer done()
-			f.announceClose(m)
+			e.announceClose(m)
 		}()
 	}
 	if done := announcing.AllDone(); done != nil {

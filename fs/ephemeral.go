@@ -21,6 +21,11 @@ import (
 // alias option, the release waits up to 10 ms for the host's next entry; see
 // lockd/proposer_lazy_releases.go.
 
+// ephemeralFiles makes requests wait for the deletion of such files, or keeps it from coming too soon.
+type ephemeralFiles struct {
+	*core
+}
+
 // isUnlockedEphemeral reports whether n is an ephemeral file that has never been locked, such as
 // one created in the posix view. Such a file is deleted when its first lock is released, so callers
 // must not lock it unless deleting it is acceptable.
@@ -37,11 +42,11 @@ func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	return true
 }
 
-// precedesEphemeralFlock reports whether the open(2) flags suggest that the program is about to
+// precedesFlock reports whether the open(2) flags suggest that the program is about to
 // lock an ephemeral file in a separate call, as flock(1) does.
-func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
-	v := f.host.View()
-	if flags&unix.O_CREAT == 0 || !v.MayBeEphemeral(n) || f.options.Restrictions.ReadOnly {
+func (ef *ephemeralFiles) precedesFlock(n *state.Node, flags int) bool {
+	v := ef.host.View()
+	if flags&unix.O_CREAT == 0 || !v.MayBeEphemeral(n) || ef.options.Restrictions.ReadOnly {
 		return false
 	}
 	// A program that writes a file in the posix view may not intend to lock it.
@@ -51,23 +56,23 @@ func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 // pinForFlock keeps an ephemeral file alive between an open with O_CREAT and the handle's first
 // lock. It returns false if the file has already been deleted. Without the pin, another process
 // could release the file's last lock during that time, which would delete the file.
-func (h *handle) pinForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
+func (ef *ephemeralFiles) pinForFlock(c *lockd.Call, h *handle, in *fuse.OpenIn) bool {
 	n := h.currentNode()
-	if n == nil || !h.fs.host.View().MayBeEphemeral(n) || h.isBarredReader() {
+	if n == nil || !ef.host.View().MayBeEphemeral(n) || h.isBarredReader() {
 		return true
 	}
 	c.ParkOnce()
-	if flags, _ := process.OpenFlags(in.Pid); !h.fs.precedesEphemeralFlock(n, int(flags)) {
+	if flags, _ := process.OpenFlags(in.Pid); !ef.precedesFlock(n, int(flags)) {
 		return true
 	}
-	kept, exists := stalecall.Pin(h.fs.host, c, h.ino)
+	kept, exists := stalecall.Pin(ef.host, c, h.ino)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ensureWork().pinnedFile = kept
 	return exists
 }
 
-func (h *handle) releasePinnedFile() {
+func (ef *ephemeralFiles) releasePinnedFile(h *handle) {
 	var kept *stalecall.PinnedFile
 	h.mu.Lock()
 	if h.work != nil {
@@ -82,21 +87,21 @@ func (h *handle) releasePinnedFile() {
 // wouldDeleteReadOnly reports whether the mount is read-only and a lock would cause the handle's
 // file to be deleted. An ephemeral file that has never been locked is deleted when its first lock
 // is released.
-func (h *handle) wouldDeleteReadOnly() bool {
-	if !h.fs.options.Restrictions.ReadOnly {
+func (ef *ephemeralFiles) wouldDeleteReadOnly(h *handle) bool {
+	if !ef.options.Restrictions.ReadOnly {
 		return false
 	}
-	v := h.fs.host.View()
+	v := ef.host.View()
 	return isUnlockedEphemeral(v, v.Node(h.ino))
 }
 
 // startSlowClose makes later requests for the handle's file wait for a last close that has to commit
 // or mark the value before it releases the lock. If that release may delete the file, requests for
 // its directory wait too.
-func (h *handle) startSlowClose() (done func()) {
-	pendingOps := &h.fs.hostMounts.pendingOps
+func (ef *ephemeralFiles) startSlowClose(h *handle) (done func()) {
+	pendingOps := &ef.hostMounts.pendingOps
 	fileDone := pendingOps.Start(h.ino)
-	v := h.fs.host.View()
+	v := ef.host.View()
 	n := v.Node(h.ino)
 	if !v.MayBeEphemeral(n) {
 		return fileDone
@@ -108,30 +113,30 @@ func (h *handle) startSlowClose() (done func()) {
 	}
 }
 
-// awaitEphemeral waits for pending lock releases that could delete the named ephemeral file. An
+// awaitDeletion waits for pending lock releases that could delete the named ephemeral file. An
 // empty name stands for all files in the directory.
-func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
-	ino := f.findEphemeral(dir, name)
+func (ef *ephemeralFiles) awaitDeletion(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
+	ino := ef.find(dir, name)
 	if ino == 0 {
 		return fuse.OK
 	}
 	// The pending operations come first, because a slow close can end in a lazy release.
-	if st := f.await(h, cancel, f.hostMounts.pendingOps.DoneOf(ino)); st != fuse.OK {
+	if st := ef.await(h, cancel, ef.hostMounts.pendingOps.DoneOf(ino)); st != fuse.OK {
 		return st
 	}
-	if !f.host.AwaitLazyReleases(f.call(h, cancel), ino) {
+	if !ef.host.AwaitLazyReleases(ef.call(h, cancel), ino) {
 		return fuse.EINTR
 	}
 	return fuse.OK
 }
 
-// findEphemeral returns the inode number of the named file if a release may delete it, and
+// find returns the inode number of the named file if a release may delete it, and
 // otherwise 0. If name is empty, it returns dir, because any directory can have key files.
-func (f *FS) findEphemeral(dir uint64, name string) uint64 {
+func (ef *ephemeralFiles) find(dir uint64, name string) uint64 {
 	if name == "" {
 		return dir
 	}
-	v := f.host.View()
+	v := ef.host.View()
 	if n := v.Lookup(dir, name); v.MayBeEphemeral(n) {
 		return n.Ino
 	}
@@ -155,7 +160,7 @@ func (h *handle) checkEphemeralOutput() syscall.Errno {
 	h.mu.Lock()
 	releasesAtCommit := h.isRedirection() && !h.isBorrower()
 	h.mu.Unlock()
-	if !releasesAtCommit || h.fs.hasSecondLock(v, h.ino) {
+	if !releasesAtCommit || h.fs.ephemeral.hasSecondLock(v, h.ino) {
 		return 0
 	}
 	return syscall.EMEDIUMTYPE
@@ -163,18 +168,18 @@ func (h *handle) checkEphemeralOutput() syscall.Errno {
 
 // hasSecondLock reports whether a file that a local process has locked also has a byte-range lock,
 // another host's lock, or another local one.
-func (f *FS) hasSecondLock(v *state.View, ino uint64) bool {
+func (ef *ephemeralFiles) hasSecondLock(v *state.View, ino uint64) bool {
 	for range v.Ranges(ino) {
 		return true
 	}
 	for lock := range v.HostLocks(ino) {
-		if lock.Session != f.host.Session() {
+		if lock.Session != ef.host.Session() {
 			return true
 		}
 	}
 
 	heldLocks := 0
-	f.host.EachLockMode(ino, func(mode, _ queue.Mode, _ uint64) {
+	ef.host.EachLockMode(ino, func(mode, _ queue.Mode, _ uint64) {
 		if mode != queue.None {
 			heldLocks++
 		}

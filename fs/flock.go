@@ -114,7 +114,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 // systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
 	isPosixFile := h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID())
-	if isPosixFile && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
+	if isPosixFile && h.mayLockAsReader(mode) && !h.fs.ephemeral.wouldDeleteReadOnly(h) {
 		return nil
 	}
 	return h.checkRequest(mode, 0)

@@ -10,4 +10,8 @@ func (f *FS) connectParts() {
 	f.inspector = lockInspector{core: f.core, control: f.control}
 	f.finder = lockFinder{core: f.core}
 	f.dlmfs = dlmfsView{core: f.core}
+	f.unlinked = unlinkedFiles{core: f.core}
+	f.ephemeral = ephemeralFiles{core: f.core}
+	f.staleCalls = staleCalls{core: f.core, ephemeral: &f.ephemeral}
+	f.emptyFiles = emptyFiles{core: f.core, unlinked: &f.unlinked}
 }

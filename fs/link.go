@@ -79,7 +79,7 @@ func (f *FS) Readlink(_ <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status)
 	view := f.host.View()
 	n := view.Node(h.NodeId)
 	if n == nil {
-		n = f.removedNode(h, h.NodeId)
+		n = f.staleCalls.removedNode(h, h.NodeId)
 	}
 	switch {
 	case n == nil:

@@ -24,7 +24,7 @@ import (
 //     (see retryWithRetention).
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	r.NotesLateGrant = r.Opens && f.isLockedByPlainOpen(l.File.Ino)
-	err := f.retryWithRetention(c, r.Ino, func() error {
+	err := f.unlinked.retryWithRetention(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
 	// An application may have claimed the name since checkRequest; see isMisnamedFileFree.
@@ -120,7 +120,7 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	case flags&ioc.Async != 0:
 		// If the file has been unlinked, retain it first. LockAsync reports failure too late for a
 		// retry.
-		h.fs.retainUnlinkedFile(c, h.ino)
+		h.fs.unlinked.retain(c, h.ino)
 		err = h.fs.host.LockAsync(c, &h.lock, r)
 	default:
 		err = h.fs.requestLock(c, &h.lock, r)
@@ -138,7 +138,7 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 // ephemeral file. An existing lock on a misnamed key can still be adopted, and so released.
 func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
-	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
+	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.fs.ephemeral.wouldDeleteReadOnly(h):
 		return syscall.EROFS
 	case !h.permissions.Includes(permission.ForRequest(mode, flags)):
 		return syscall.EACCES
@@ -235,34 +235,38 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	return err
 }
 
-// releaseLock releases the handle's lock. Releasing a lock can delete an ephemeral file. In that
-// case, later requests for the file wait until the release has been applied; see ephemeral.go.
+// releaseLock releases the handle's lock.
 func (h *handle) releaseLock() {
-	defer h.dropBlockingNotices()
-	f := h.fs
-	f.scratchFiles.of(h).noteRelease()
-	v := f.host.View()
+	h.fs.scratchFiles.of(h).noteRelease()
+	h.fs.ephemeral.releaseAndDelete(h)
+	h.dropBlockingNotices()
+}
+
+// releaseAndDelete releases a handle's lock, which can delete an ephemeral file. In that case, later
+// requests for the file wait until the release has been applied.
+func (ef *ephemeralFiles) releaseAndDelete(h *handle) {
+	v := ef.host.View()
 	n := v.Node(h.ino)
 	mayDeleteFile := v.IsEphemeral(n) || (v.MayBeEphemeral(n) && n.IsTermValue)
 	if h.lock.Mode() == queue.None || !mayDeleteFile {
-		f.host.Release(&h.lock)
+		ef.host.Release(&h.lock)
 		return
 	}
 
 	// Register the operations before releasing, so that no request sees the file in between.
-	fileDone, dirDone := f.hostMounts.pendingOps.Start(n.Ino), f.hostMounts.pendingOps.Start(n.Parent)
+	fileDone, dirDone := ef.hostMounts.pendingOps.Start(n.Ino), ef.hostMounts.pendingOps.Start(n.Parent)
 	var awaitTermEnd func()
 	if n.IsTermValue {
-		awaitTermEnd = f.host.EndTerm(&h.lock)
+		awaitTermEnd = ef.host.EndTerm(&h.lock)
 	}
-	f.host.Release(&h.lock)
-	if awaitTermEnd == nil && (h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.HasWaiters(n.Ino)) {
+	ef.host.Release(&h.lock)
+	if awaitTermEnd == nil && (ef.mayReleaseLazily(h) || ef.host.IsHeld(n.Ino) || ef.host.HasWaiters(n.Ino)) {
 		fileDone()
 		dirDone()
 		return
 	}
 
-	f.background.Go(func() {
+	ef.background.Go(func() {
 		defer fileDone()
 		defer dirDone()
 		if awaitTermEnd != nil {
@@ -270,7 +274,7 @@ func (h *handle) releaseLock() {
 		}
 		// The barrier is ordered after the commands that Release proposed. If it fails, there is no
 		// quorum, and we cannot know whether the file is deleted.
-		_, _ = f.host.Barrier(nil)
+		_, _ = ef.host.Barrier(nil)
 	})
 }
 

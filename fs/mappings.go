@@ -30,6 +30,13 @@ func (f *FS) mayBeMapped(ino uint64) bool {
 	return f.openNodes.HasWriter(ino) && !f.isSharedMemory(ino)
 }
 
+// forgetPages is called after the last close of a file on this mount.
+func (f *FS) forgetPages(ino uint64) {
+	if f.hostMounts.mappedCount.Load() > 0 {
+		f.pages.Forget(ino, f.openNodes.IsOpen)
+	}
+}
+
 // writeBack makes the kernel write back the file's dirty pages on all mounts of the host, and waits
 // until it has done so. This includes the pages of the file's aliases, which are separate inodes to
 // the kernel. If except is not 0, the inode with that node ID is skipped on the handle's own mount.

@@ -35,7 +35,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		return h.unlockRange(c, r)
 	}
 
-	if h.wouldDeleteReadOnly() {
+	if h.fs.ephemeral.wouldDeleteReadOnly(h) {
 		return readOnlyStatus
 	}
 	if !h.mayLockRange(r) {
@@ -76,7 +76,7 @@ func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.Lk
 	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
 	err := h.fs.runUnlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
-		return h.fs.retryWithRetention(c, h.ino, func() (err error) {
+		return h.fs.unlinked.retryWithRetention(c, h.ino, func() (err error) {
 			session, err = h.fs.host.LockRange(c, h.ino, r, wait)
 			return err
 		})

@@ -74,7 +74,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	}
 	n := f.node(in.NodeId)
 	if n == nil {
-		n = f.removedNode(&in.InHeader, in.NodeId)
+		n = f.staleCalls.removedNode(&in.InHeader, in.NodeId)
 	}
 	switch {
 	case n == nil:
@@ -83,7 +83,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return fuse.ENOTDIR
 	}
 
-	if st := f.awaitEphemeral(&in.InHeader, cancel, n.Ino, ""); st != fuse.OK {
+	if st := f.ephemeral.awaitDeletion(&in.InHeader, cancel, n.Ino, ""); st != fuse.OK {
 		return st
 	}
 	f.freshness.awaitInvalidations(&in.InHeader, cancel)

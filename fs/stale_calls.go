@@ -17,17 +17,25 @@ import (
 // This file handles requests from system calls that run into a removed node, or that the kernel
 // retries after ESTALE. See package stalecall.
 
+// staleCalls decides what becomes of a system call that runs into a removed node.
+type staleCalls struct {
+	*core
+	ephemeral *ephemeralFiles
+
+	stalecall.Table
+}
+
 // removedNode returns the last state of a removed node, for a FUSE request that still refers to it.
 // The request may use the node in two cases: the node is open on this mount, or the kernel is
 // retrying a system call after ESTALE and found the node during that retry. Otherwise removedNode
 // returns nil, and the caller must reply ESTALE.
-func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
+func (sc *staleCalls) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	// openNodes may not have been notified of the removal yet.
-	f.host.AwaitObservers(func() { f.park(h) })
-	if n := f.openNodes.Removed(ino); n != nil {
+	sc.host.AwaitObservers(func() { sc.park(h) })
+	if n := sc.openNodes.Removed(ino); n != nil {
 		return n
 	}
-	return f.nodeOfStaleCall(h, ino)
+	return sc.nodeOfStaleCall(h, ino)
 }
 
 // removedNodeForAttr decides how to reply to a GETATTR for a removed node. It returns either the
@@ -38,21 +46,21 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 // removed node instead. Its link count is 0, which makes the kernel emit IN_DELETE_SELF for the new
 // watch. The daemon recognizes inotify_add_watch(2) by reading /proc/PID/syscall. If it cannot read
 // that file, the program gets ESTALE.
-func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
+func (sc *staleCalls) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	ino := nodeid.Resource(h.NodeId)
-	if n := f.removedNode(h, ino); n != nil {
+	if n := sc.removedNode(h, ino); n != nil {
 		return n, 0
 	}
-	if f.isOwnThread(h.Pid) {
+	if sc.isOwnThread(h.Pid) {
 		return nil, syscall.ESTALE
 	}
 
-	f.park(h)
+	sc.park(h)
 	if !process.IsAddingWatch(h.Pid) {
 		return nil, syscall.ESTALE
 	}
-	f.staleCalls.RemoveAndRelease(h.Pid)
-	if n := f.openNodes.RemovedOrRecent(ino); n != nil {
+	sc.RemoveAndRelease(h.Pid)
+	if n := sc.openNodes.RemovedOrRecent(ino); n != nil {
 		return n, 0
 	}
 	return nil, syscall.ENOENT
@@ -62,30 +70,30 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 // records the thread and returns nil. The caller must then reply ESTALE, which makes the kernel
 // retry with a fresh LOOKUP. If the retry finds the same node, nodeOfStaleCall returns that node's
 // last state.
-func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
-	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
-		if n := f.node(ino); n != nil { // an unlinked file
+func (sc *staleCalls) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
+	if call, repeated := sc.Get(h.Pid); repeated && call.IsFor(ino) {
+		if n := sc.node(ino); n != nil { // an unlinked file
 			return n
 		}
-		return f.openNodes.RemovedOrRecent(ino)
+		return sc.openNodes.RemovedOrRecent(ino)
 	}
-	f.staleCalls.Add(h.Pid)
+	sc.Add(h.Pid)
 	return nil
 }
 
 // nodeToOpen returns the node for an OPEN, or nil if the reply must be ESTALE. If the node has been
 // removed and the OPEN requests a lock, the result is always nil. The caller must call the returned
 // function once the OPEN's lock request has finished.
-func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
+func (sc *staleCalls) nodeToOpen(h *handle, in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
 	n = h.currentNode()
 	// Retries cannot be recognized without a thread ID.
 	if n == nil || (n.IsUnlinked() && in.Pid != 0) {
-		h.fs.host.AwaitObservers(func() { h.fs.park(in) })
-		if n = h.fs.nodeOfStaleCall(in, h.ino); n == nil || mode != queue.None {
+		sc.host.AwaitObservers(func() { sc.park(in) })
+		if n = sc.nodeOfStaleCall(in, h.ino); n == nil || mode != queue.None {
 			return nil, doNothing
 		}
 	}
-	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
+	return n, sc.HoldDuringOpen(in.Pid)
 }
 
 // pinUntilOpen helps an open(2) succeed when the kernel retries it after ESTALE. It keeps the file
@@ -94,8 +102,8 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 //
 // Only an open that takes a lock needs this protection. Any other retried open succeeds even if the
 // file has just been removed (see nodeToOpen).
-func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
-	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
+func (sc *staleCalls) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
+	if _, repeated := sc.Get(h.Pid); !repeated || n.Dir {
 		return true
 	}
 
@@ -107,14 +115,14 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	}
 	// The pin is a lock, so it would delete a never-locked ephemeral file even if the open is then
 	// refused.
-	locks := f.rules.openModes[access] != queue.None && (made || !isUnlockedEphemeral(f.host.View(), n))
-	if !locks && !f.precedesEphemeralFlock(n, int(flags)) {
+	locks := sc.rules.openModes[access] != queue.None && (made || !isUnlockedEphemeral(sc.host.View(), n))
+	if !locks && !sc.ephemeral.precedesFlock(n, int(flags)) {
 		return true
 	}
 
-	kept, exists := stalecall.Pin(f.host, f.call(h, nil), n.Ino)
+	kept, exists := stalecall.Pin(sc.host, sc.call(h, nil), n.Ino)
 	if kept != nil {
-		f.staleCalls.SetPinnedFile(h.Pid, kept)
+		sc.SetPinnedFile(h.Pid, kept)
 	}
 	return exists
 }
@@ -131,14 +139,14 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 // the names again and retries, and checkKernelDirs compares the results of those lookups with the
 // tree. They may still differ if a directory has moved again. A second ESTALE would reach the
 // program, so the retry then fails with ENOENT for names[0], or ENOTEMPTY for names[1].
-func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
-	f.host.AwaitObservers(func() { f.park(h) })
-	view := f.host.View()
-	if f.invalidations.IsWritten(view.Index()) {
+func (sc *staleCalls) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
+	sc.host.AwaitObservers(func() { sc.park(h) })
+	view := sc.host.View()
+	if sc.invalidations.IsWritten(view.Index()) {
 		return 0
 	}
 
-	call, repeated := f.staleCalls.Get(h.Pid)
+	call, repeated := sc.Get(h.Pid)
 	lookups := call.Lookups[len(call.Lookups)-len(names):]
 	for i, name := range names {
 		// A different name means that the recorded ESTALE belongs to an earlier call by this
@@ -146,8 +154,8 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 		repeated = repeated && lookups[i].Name == name
 	}
 	if !repeated {
-		f.staleCalls.Add(h.Pid)
-		f.staleCalls.ExpectLookup(h.Pid, names[0])
+		sc.Add(h.Pid)
+		sc.ExpectLookup(h.Pid, names[0])
 		return syscall.ESTALE
 	}
 
@@ -155,7 +163,7 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 		known := view.Node(lookups[i].Ino)
 		isExistingDir := known != nil && known.Dir
 		if isExistingDir && (n == nil || n.Ino != known.Ino) {
-			f.staleCalls.RemoveAndRelease(h.Pid)
+			sc.RemoveAndRelease(h.Pid)
 			if i == 0 {
 				return syscall.ENOENT // the name was briefly unused between the two directories
 			}

@@ -62,7 +62,7 @@ func TestRmdirRetrySurvivesReload(t *testing.T) {
 	r.lookup(r.posix, rootIno, "dir")
 
 	calls := r.posix.staleCalls.Export()
-	r.posix.staleCalls = stalecall.Table{}
+	r.posix.staleCalls.Table = stalecall.Table{}
 	r.posix.staleCalls.Import(r.posix.host, calls)
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
