@@ -121,10 +121,7 @@ func (h *handle) lendTo(borrower *handle) {
 func (h *handle) borrowedLoan() *loan {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.work == nil {
-		return nil
-	}
-	return h.work.borrowed
+	return h.writes().borrowedLoan()
 }
 
 // lentLoan returns the current loan of h's lock, or nil.
@@ -147,8 +144,8 @@ func (h *handle) endLostLoan() {
 
 // hasWriteLock reports whether h holds or borrows a PW or EX lock. The caller must hold mu.
 func (h *handle) hasWriteLock() bool {
-	if h.work != nil && h.work.borrowed != nil {
-		return !h.work.borrowed.isLost()
+	if l := h.writes().borrowedLoan(); l != nil {
+		return !l.isLost()
 	}
 	return h.lock.Mode().Writes()
 }

@@ -78,15 +78,6 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 	return fuse.OK
 }
 
-// size returns the memory used by the write buffer and by values partially received through
-// ioctl(2).
-func (w *handleWork) size() int {
-	bytes := w.writeBuffer.Memory()
-	for i := range w.pieces {
-		bytes += cap(w.pieces[i].Bytes)
-	}
-	return bytes
-}
 
 // chargeWork counts the growth of the handle's buffers (h.work) against the memory limit of the
 // user who opened it. If it returns ENOMEM, the caller must undo the growth and call

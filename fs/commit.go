@@ -141,7 +141,7 @@ func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, finishes loc
 func (h *handle) lockAfterCommit(c *lockd.Call) {
 	for {
 		h.mu.Lock()
-		committing := h.work.commitDone()
+		committing := h.writes().commitDone()
 		if committing == nil {
 			return
 		}

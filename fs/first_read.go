@@ -74,12 +74,12 @@ func (h *handle) exportSizedVersion() {
 func (h *handle) importSizedVersion() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.work == nil || h.work.reader.cursor.Version() == nil {
+	if h.work == nil || h.work.cursor.Version() == nil {
 		return
 	}
 	t := &h.fs.unreadFiles
 	request := sizeRequest{ino: h.ino, uid: h.lock.OpenerUID, ledger: h.fs.host.Memory(), seeker: h, began: t.now()}
-	t.noteSize(&request, h.work.reader.cursor.Version())
+	t.noteSize(&request, h.work.cursor.Version())
 }
 
 // isUnreadWithoutLock reports whether the handle's next read is one that this file is about.
@@ -88,7 +88,7 @@ func (h *handle) isUnreadWithoutLock() bool {
 		return false
 	}
 	h.mu.Lock()
-	isUnread := h.work == nil || h.work.reader.readAt == 0
+	isUnread := h.work == nil || h.work.readAt == 0
 	isPlain := !h.ownMode && h.flags&openedSync == 0
 	h.mu.Unlock()
 	return isUnread && isPlain && !h.isLeaseProbe()
@@ -246,7 +246,7 @@ func (h *handle) prepareFirstRead(cancel <-chan struct{}, in *fuse.ReadIn) fuse.
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	r := &h.ensureWork().reader
+	r := &h.ensureWork().readState
 	if r.readAt != 0 { // another thread's read has come first
 		return fuse.OK
 	}
@@ -276,7 +276,7 @@ func (k knownSizes) isReliedOnBy(in *fuse.ReadIn) bool {
 // checkSizedRead fails a first READ that ends exactly at the size of one of the given versions, if it
 // would get only a part of another one. The caller must hold mu.
 func (h *handle) checkSizedRead(in *fuse.ReadIn, described []readcursor.Fingerprint) fuse.Status {
-	version := h.work.reader.cursor.Version()
+	version := h.work.cursor.Version()
 	if n := h.currentNode(); version == nil && n != nil {
 		version = n.Value
 	}

@@ -25,7 +25,7 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	}
 	value := h.fs.rules.shownValue(n.Value, n.Invalid)
 	h.mu.Lock()
-	if uncommitted, ok := h.work.uncommittedValue(); ok {
+	if uncommitted, ok := h.writes().uncommittedValue(); ok {
 		value = append([]byte(nil), uncommitted...)
 	}
 	h.mu.Unlock()

@@ -70,7 +70,7 @@ func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	h.writeBack(c, 0)
 	h.mu.Lock()
 	w := h.ensureWork()
-	hasPages, hasLost := w.writeBuffer.HasMappedWrites(), w.hasLostMappedWrites
+	hasPages, hasLost := w.hasMappedWrites(), w.hasLostMappedWrites
 	w.hasLostMappedWrites = false
 	h.mu.Unlock()
 
@@ -140,7 +140,7 @@ func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if v, ok := h.work.uncommittedValue(); ok && h.work.writeBuffer.HasMappedWrites() {
+	if v, ok := h.writes().uncommittedValue(); ok && h.work.hasMappedWrites() {
 		return copyFrom(buf, v, off), true
 	}
 	return 0, false

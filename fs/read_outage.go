@@ -71,7 +71,7 @@ func (h *handle) finishesVersion(in *fuse.ReadIn) bool {
 	h.mu.Lock()
 	relation := h.relationOf(in)
 	isSync := h.flags&openedSync != 0
-	hasMore := h.work != nil && in.Offset < uint64(len(h.work.reader.cursor.Version()))
+	hasMore := h.work != nil && in.Offset < uint64(len(h.work.cursor.Version()))
 	h.mu.Unlock()
 	if isSync || !hasMore {
 		return false

@@ -14,14 +14,26 @@ import (
 
 // This file carries out what a read cursor decides; see package readcursor.
 
-// reader is the state of a handle's reads. Its cursor stays empty in mount views that commit each
-// write immediately, because programs there expect the behavior of a local disk.
-type reader struct {
-	cursor readcursor.Cursor
-	readAt time.Duration // Host.Now at the last read
-	memory memory.Share  // for the cursor's version
+// readState is the state of a handle's reads. handle.mu guards it. Its cursor stays empty in mount
+// views that commit each write immediately, because programs there expect the behavior of a local disk.
+type readState struct {
+	cursor       readcursor.Cursor
+	cursorMemory memory.Share  // for the cursor's version
+	readAt       time.Duration // Host.Now at the last read
 
-	lastReads readRun // see ring_reads.go
+	settledGeneration uint64  // see settleRead
+	lastReads         readRun // see ring_reads.go
+}
+
+// setCursor charges the cursor's version to a user. If the user cannot afford it, setCursor empties
+// the cursor and returns an error.
+func (r *readState) setCursor(ledger *memory.Ledger, uid uint32, cursor readcursor.Cursor) error {
+	err := ledger.Share(&r.cursorMemory, uid, cursor.Version())
+	r.cursor = cursor
+	if err != nil {
+		r.cursor = readcursor.Cursor{}
+	}
+	return err
 }
 
 // cursorRead describes a READ to the cursor. The caller must hold mu.
@@ -40,7 +52,7 @@ func (h *handle) relationOf(in *fuse.ReadIn) readcursor.Relation {
 	if h.work == nil {
 		return readcursor.Unrelated
 	}
-	return h.work.reader.cursor.RelationOf(h.cursorRead(in))
+	return h.work.cursor.RelationOf(h.cursorRead(in))
 }
 
 // continuesRead reports whether a READ starts where the previous one stopped, before EOF.
@@ -55,7 +67,7 @@ func (h *handle) continuesRead(in *fuse.ReadIn) bool {
 func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if v, ok := h.work.uncommittedValue(); ok {
+	if v, ok := h.writes().uncommittedValue(); ok {
 		return copyFrom(buf, h.fs.rules.shownValue(v, false), in.Offset), fuse.OK
 	}
 
@@ -71,7 +83,7 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 
 	read := h.cursorRead(in)
 	read.Size = uint64(len(buf))
-	data, cursor := h.ensureWork().reader.cursor.Serve(read, latest)
+	data, cursor := h.ensureWork().cursor.Serve(read, latest)
 	errno := h.setCursor(cursor)
 	if errno != 0 {
 		if smaller, ok := cursor.WithoutVersion(); ok {
@@ -82,27 +94,20 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	if errno != 0 && !isPageRead(in) {
 		return 0, fuse.Status(errno)
 	}
-	h.work.reader.readAt = h.fs.host.Now()
+	h.work.readAt = h.fs.host.Now()
 	return copy(buf, data), fuse.OK
 }
 
-// setCursor charges the cursor's version to the user who opened the handle. If the user cannot
-// afford it, setCursor empties the cursor and returns an error. The caller must hold mu.
+// setCursor is like readState.setCursor, for the user who opened the handle. The caller must hold mu.
 func (h *handle) setCursor(cursor readcursor.Cursor) syscall.Errno {
-	r := &h.ensureWork().reader
-	err := h.fs.host.Memory().Share(&r.memory, h.lock.OpenerUID, cursor.Version())
-	r.cursor = cursor
-	if err != nil {
-		r.cursor = readcursor.Cursor{}
-	}
-	return errno(err, treeCall)
+	return errno(h.ensureWork().setCursor(h.fs.host.Memory(), h.lock.OpenerUID, cursor), treeCall)
 }
 
 // endVersion makes the next READ return the latest value, whatever its offset. The caller must hold
 // mu.
 func (h *handle) endVersion() {
 	if h.work != nil {
-		_ = h.setCursor(readcursor.Cursor{}) // needs no memory, so cannot fail
+		_ = h.work.setCursor(h.fs.host.Memory(), h.lock.OpenerUID, readcursor.Cursor{}) // needs no memory, so cannot fail
 	}
 }
 
@@ -133,14 +138,14 @@ func (h *handle) seeksBackIntoReplacedVersion(in *fuse.ReadIn) bool {
 		return false
 	}
 	n := h.currentNode()
-	return n == nil || !bytes.HasPrefix(h.fs.rules.shownValue(n.Value, n.Invalid), h.work.reader.cursor.Version())
+	return n == nil || !bytes.HasPrefix(h.fs.rules.shownValue(n.Value, n.Invalid), h.work.cursor.Version())
 }
 
 // seeksBackToReadOn reports whether a READ that starts within the previous one is a shell's. A shell
 // uses read(2), and asks for another block, or for some bytes after the line that it has consumed.
 func (h *handle) seeksBackToReadOn(in *fuse.ReadIn) bool {
 	h.mu.Lock()
-	cursor, read := h.work.reader.cursor, h.cursorRead(in)
+	cursor, read := h.work.cursor, h.cursorRead(in)
 	h.mu.Unlock()
 	isBlock := cursor.IsPassedBy(read)
 	if !isBlock && !cursor.StartsLine(read) {

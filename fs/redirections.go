@@ -39,7 +39,7 @@ func (h *handle) outcomeOfClose(c *lockd.Call, owner uint64, exit process.Exit) 
 	if !h.isRedirection() || (h.work != nil && h.work.redirection.IsOver()) {
 		return process.NoCommand
 	}
-	output, isPending := h.work.uncommittedValue()
+	output, isPending := h.writes().uncommittedValue()
 	isOnlyLock := !isPending && (h.work == nil || h.work.redirection.IsUnused())
 	if isOnlyLock && !exit.IsKilled && h.isThreadOfOpener(c.PID) {
 		if exit.IsExiting {

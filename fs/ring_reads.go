@@ -31,7 +31,7 @@ func (r *readRun) startsAt(offset uint64) bool { return offset == r.start && r.s
 // isRepeatedRingRead reports whether io_uring reads at the file's position, and has just done so.
 func (h *handle) isRepeatedRingRead(in *fuse.ReadIn) bool {
 	h.mu.Lock()
-	run := h.ensureWork().reader.lastReads
+	run := h.ensureWork().lastReads
 	h.mu.Unlock()
 	if isPageRead(in) || !run.startsAt(in.Offset) || in.Pid == run.plainThread {
 		return false
@@ -44,7 +44,7 @@ func (h *handle) isRepeatedRingRead(in *fuse.ReadIn) bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.work.reader.lastReads.plainThread = in.Pid
+	h.work.lastReads.plainThread = in.Pid
 	return false
 }
 
@@ -55,5 +55,5 @@ func (h *handle) noteRead(in *fuse.ReadIn, length int) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ensureWork().reader.lastReads.add(in.Offset, length)
+	h.ensureWork().lastReads.add(in.Offset, length)
 }

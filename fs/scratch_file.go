@@ -247,7 +247,7 @@ func (s *scratchFile) clearInvalidMark(c *lockd.Call) {
 	done := h.startCommit()
 	defer done()
 	defer h.mu.Unlock()
-	if h.work.writeBufferState() != writebuffer.None {
+	if h.writes().writeBufferState() != writebuffer.None {
 		return
 	}
 	_ = h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {

@@ -68,7 +68,7 @@ func (w *writingHandles) get(ino uint64) []*handle {
 // trackUncommittedSize is called after a change to the write buffer. The caller must hold mu.
 func (h *handle) trackUncommittedSize(hasDroppedWrites bool) {
 	w := h.work
-	isWriting := w.writeBuffer.IsPending() && h.hasWriteLock()
+	isWriting := w.isPending() && h.hasWriteLock()
 	h.fs.writingHandles.set(h, isWriting)
 	if hasDroppedWrites || (!isWriting && w.sizeSharing.isShared) {
 		h.refreshSize()
@@ -87,7 +87,7 @@ type uncommittedSize struct {
 func (f *FS) uncommittedSizeOf(node, ino uint64) (size uncommittedSize, ok bool) {
 	for _, h := range f.writingHandles.get(ino) {
 		h.mu.Lock()
-		value, isPending := h.work.uncommittedValue()
+		value, isPending := h.writes().uncommittedValue()
 		size = uncommittedSize{h.work.sizeSharing, h, uint64(len(value))}
 		size.isPinned = size.isPinned || h.flags&openedAppend != 0
 		ok = isPending && h.hasWriteLock() && (h.nodeID() == node || size.isClosing)
@@ -180,7 +180,7 @@ func (h *handle) prepareSeekToEnd(in *fuse.InHeader) fuse.Status {
 		return fuse.OK
 	}
 	sharing := &h.ensureWork().sizeSharing
-	if !sharing.isPinned && h.work.writeBuffer.IsPending() {
+	if !sharing.isPinned && h.work.isPending() {
 		// This voids the replies that are still on their way. It fails only after unmounting.
 		_ = h.fs.kernel.InvalInode(h.nodeID(), -1, 0)
 	}

@@ -186,7 +186,7 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer) fuse.Status {
 	for {
 		h.mu.Lock()
-		committing := h.work.commitDone()
+		committing := h.writes().commitDone()
 		if committing == nil && h.work != nil {
 			committing = h.work.lent.pendingClose()
 		}
