@@ -78,7 +78,6 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 	return fuse.OK
 }
 
-
 // chargeWork counts the growth of the handle's buffers (h.work) against the memory limit of the
 // user who opened it. If it returns ENOMEM, the caller must undo the growth and call
 // updateWorkCharge. The caller must hold mu.
@@ -100,7 +99,7 @@ func (h *handle) releaseMemory() {
 	h.mu.Lock()
 	if w := h.work; w != nil {
 		if w.writeBuffer.IsPending() {
-			h.fs.writingHandles.set(h, false)
+			h.fs.sizes.forgetWriter(h)
 		}
 		w.writeBuffer, w.pieces = writebuffer.Buffer{}, nil
 		h.endVersion()

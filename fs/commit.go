@@ -124,7 +124,7 @@ func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, finishes loc
 
 		err := h.fs.host.CommitWrites(c, lock, op, finishes)
 		if op.GetAppend() != nil {
-			h.refreshSize() // the append did not land where the kernel expected
+			h.fs.sizes.refreshSize(h) // the append did not land where the kernel expected
 		}
 		if !errors.Is(err, state.Stale) {
 			return err
@@ -217,7 +217,7 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 func (h *handle) commitUnbuffered(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
 	return h.fs.unlinked.retryWithRetention(c, h.ino, func() error {
-		session, err := h.checkRanges(owner)
+		session, err := h.fs.rangeOwners.checkRanges(h, owner)
 		switch {
 		case err != nil:
 			return err

@@ -290,7 +290,7 @@ func (h *handle) bindAlias(former uint64) {
 	n := h.currentNode()
 	hasValue := n != nil && len(n.Value) > 0
 	if former != 0 || hasValue {
-		h.refreshSize()
+		h.fs.sizes.refreshSize(h)
 	}
 }
 

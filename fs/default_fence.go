@@ -224,7 +224,7 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 		h.lock.ClearUse(fencetable.GuardsValue)
 	}
 	g.fs.host.GuardRange(&h.lock, h.ino, r)
-	_, err := h.checkRanges(in.Owner)
+	_, err := g.fs.rangeOwners.checkRanges(h, in.Owner)
 	if err != nil {
 		g.fs.host.UnguardRange(h.ino, r) // lost before the guard could know of it
 	}
@@ -248,7 +248,7 @@ func (g guardedFS) followRanges(h *handle) {
 }
 
 func (g guardedFS) hasExclusiveRange(h *handle) bool {
-	return h.lock.HasUse(fencetable.Plain) && g.fs.host.HasExclusiveRange(h.ino, h.rangeOwnersWith())
+	return h.lock.HasUse(fencetable.Plain) && g.fs.host.HasExclusiveRange(h.ino, g.fs.rangeOwners.ownersWith(h))
 }
 
 // Ioctl counts a program that uses the ioctls as a listener. The packages and libdlm

@@ -17,24 +17,24 @@ import (
 
 // watchForEmptyCopies is called before the reply to a request after which the kernel may have the
 // size 0 for a file with unread descriptors.
-func (f *FS) watchForEmptyCopies(in *fuse.InHeader) {
-	if f.writingHandles.count.Load() == 0 || !f.hasUnreadFile(in.NodeId) {
+func (t *unreadFiles) watchForEmptyCopies(in *fuse.InHeader) {
+	if !t.sizes.hasWriters() || !t.hasNode(in.NodeId) {
 		return
 	}
 	ino := nodeid.Resource(in.NodeId)
-	n := f.host.View().Node(ino)
+	n := t.host.View().Node(ino)
 	// Even a write that the daemon has answered raises the size only once the writer runs again.
-	_, isUncommitted := f.uncommittedSizeOf(in.NodeId, ino)
+	_, isUncommitted := t.sizes.writersSize(in.NodeId, ino)
 	if !isUncommitted || n == nil || len(n.Value) == 0 {
 		return
 	}
 
 	// A second caller must not reply while the first still reads the counters, so a descriptor counts
 	// as watched only once it has them.
-	for _, h := range f.unreadFiles.unwatched(ino) {
-		f.park(in)
+	for _, h := range t.unwatched(ino) {
+		t.park(in)
 		counts, ok := process.WriteCountsOf(h.lock.Opener)
-		f.unreadFiles.watch(h, copyWatch{counts: counts, hasCounts: ok})
+		t.watch(h, copyWatch{counts: counts, hasCounts: ok})
 	}
 }
 
@@ -45,12 +45,15 @@ type copyWatch struct {
 }
 
 // hasCopiedNothing reports whether a thread that closes the handle has taken the value for empty.
-func (h *handle) hasCopiedNothing(in *fuse.InHeader) bool {
-	before := h.fs.unreadFiles.copyWatchOf(h)
+func (t *unreadFiles) hasCopiedNothing(h *handle, in *fuse.InHeader) bool {
+	if t.isEmpty() {
+		return false
+	}
+	before := t.copyWatchOf(h)
 	if !before.hasCounts || in.Pid != h.lock.Opener {
 		return false
 	}
-	h.fs.park(in)
+	t.park(in)
 	after, ok := process.WriteCountsOf(in.Pid)
 	return ok && after.Calls > before.counts.Calls && after.Bytes == before.counts.Bytes
 }

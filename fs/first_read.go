@@ -48,10 +48,10 @@ func (h *handle) trackUnreadFile(openFlags uint32) {
 
 // noteChangeDuringOpen records whether the value has changed since an OPEN began. The kernel may
 // then have the size of a version that the descriptor has no record of.
-func (h *handle) noteChangeDuringOpen(before *state.View) {
-	after := h.fs.host.View()
+func (t *unreadFiles) noteChangeDuringOpen(h *handle, before *state.View) {
+	after := t.host.View()
 	if after != before && after.Node(h.ino) != before.Node(h.ino) {
-		h.fs.unreadFiles.doubtKernelSize(h)
+		t.doubtKernelSize(h)
 	}
 }
 
@@ -104,14 +104,16 @@ func (h *handle) isLeaseProbe() bool {
 	return n == nil || len(n.Value) == 0
 }
 
-// hasUnreadFile reports whether a node has an unread descriptor. The kernel must not cache its size
+// hasNode reports whether a node has an unread descriptor. The kernel must not cache its size
 // then.
-func (f *FS) hasUnreadFile(node uint64) bool {
-	return !nodeid.IsAlias(node) && !nodeid.IsControl(node) && f.unreadFiles.has(nodeid.Resource(node))
+func (t *unreadFiles) hasNode(node uint64) bool {
+	return !nodeid.IsAlias(node) && !nodeid.IsControl(node) && t.has(nodeid.Resource(node))
 }
 
 // catchesUpAfterOpen is false on a linearizable mount, because each request catches up there anyway.
-func (f *FS) catchesUpAfterOpen() bool { return !f.options.StaleReads && !f.options.Linearizable }
+func (t *unreadFiles) catchesUpAfterOpen() bool {
+	return !t.options.StaleReads && !t.options.Linearizable
+}
 
 // getAttrOfUnreadFile handles a GETATTR for a file that has unread descriptors.
 func (f *FS) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
@@ -122,14 +124,14 @@ func (f *FS) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out
 	f.unreadFiles.beginSize(&request)
 	isForReaders := request.hasReaders
 	if request.isBehind {
-		isCurrent, st := f.catchUpForSize(cancel, &in.InHeader)
+		isCurrent, st := f.unreadFiles.catchUpForSize(cancel, &in.InHeader)
 		if st != fuse.OK {
 			return st
 		}
 		isForReaders = isCurrent
 	}
 	if isForReaders && request.seeker != nil {
-		request.seeker.refreshSizeForSeek(&in.InHeader)
+		f.unreadFiles.refreshSizeForSeek(request.seeker, &in.InHeader)
 	}
 
 	n, st := f.describeOneVersion(in, out)
@@ -157,12 +159,12 @@ func fingerprintOfReply(n *state.Node, size uint64) readcursor.Fingerprint {
 }
 
 // catchUp waits until the host has applied everything that was committed before the call.
-func (f *FS) catchUp(c *lockd.Call) fuse.Status {
-	began := f.unreadFiles.now()
-	if err := f.host.AwaitLinearizableOrSignal(c); err != nil {
+func (t *unreadFiles) catchUp(c *lockd.Call) fuse.Status {
+	began := t.now()
+	if err := t.host.AwaitLinearizableOrSignal(c); err != nil {
 		return status(err, treeCall)
 	}
-	f.unreadFiles.noteCaughtUp(began)
+	t.noteCaughtUp(began)
 	return fuse.OK
 }
 
@@ -171,23 +173,23 @@ func (f *FS) catchUp(c *lockd.Call) fuse.Status {
 //
 // Python and others call fstat(2) on everything that they open, so it spares the round trip for a
 // file that has never had a value, which is usually only locked. A first READ still catches up.
-func (f *FS) catchUpForSize(cancel <-chan struct{}, in *fuse.InHeader) (isCurrent bool, st fuse.Status) {
-	n := f.host.View().Node(nodeid.Resource(in.NodeId))
-	if n == nil || !f.catchesUpAfterOpen() {
+func (t *unreadFiles) catchUpForSize(cancel <-chan struct{}, in *fuse.InHeader) (isCurrent bool, st fuse.Status) {
+	n := t.host.View().Node(nodeid.Resource(in.NodeId))
+	if n == nil || !t.catchesUpAfterOpen() {
 		return true, fuse.OK
 	}
-	if n.Generation == 0 && !f.mayBelieveEmptySize(in) {
+	if n.Generation == 0 && !t.mayBelieveEmptySize(in) {
 		return false, fuse.OK
 	}
 
-	if f.host.CheckLease() == nil {
-		c := f.call(in, cancel)
+	if t.host.CheckLease() == nil {
+		c := t.call(in, cancel)
 		c.Idle = nil // a reload cannot replay a GETATTR
-		if f.catchUp(c) == fuse.OK {
+		if t.catchUp(c) == fuse.OK {
 			return true, fuse.OK
 		}
 	}
-	if len(n.Value) == 0 && f.mayBelieveEmptySize(in) {
+	if len(n.Value) == 0 && t.mayBelieveEmptySize(in) {
 		return false, fuse.EIO
 	}
 	// Programs do not expect EINTR here. Their read or lock request will wait for the cluster.
@@ -196,24 +198,24 @@ func (f *FS) catchUpForSize(cancel <-chan struct{}, in *fuse.InHeader) (isCurren
 
 // mayBelieveEmptySize reports whether the caller might not read a file whose size is 0. Most programs
 // read it anyway, because the files in /proc report that size too, but bash's `.` does not.
-func (f *FS) mayBelieveEmptySize(in *fuse.InHeader) bool {
-	f.park(in)
+func (t *unreadFiles) mayBelieveEmptySize(in *fuse.InHeader) bool {
+	t.park(in)
 	program := process.Program(in.Pid)
 	return program == "bash" || program == ""
 }
 
 // refreshSizeForSeek is called for the GETATTR of an lseek(2). The kernel seeks by its own size, and
 // keeps that if an invalidation overtakes the reply, which is likely just after a change.
-func (h *handle) refreshSizeForSeek(in *fuse.InHeader) {
+func (t *unreadFiles) refreshSizeForSeek(h *handle, in *fuse.InHeader) {
 	n := h.currentNode()
-	if u, isUncommitted := h.fs.uncommittedSizeOf(h.nodeID(), h.ino); isUncommitted {
-		h.fs.unreadFiles.noteKernelSize(h.ino, u.bytes)
+	if size, isUncommitted := t.sizes.writersSize(h.nodeID(), h.ino); isUncommitted {
+		t.noteKernelSize(h.ino, size)
 	}
 	hasOtherSize := func(v readcursor.Fingerprint) bool { return v.Length() != uint64(len(n.Value)) }
-	known := h.fs.unreadFiles.sizesOf(h)
+	known := t.sizesOf(h)
 	if n != nil && (known.doubtsKernelSize || slices.ContainsFunc(known.described, hasOtherSize)) {
-		h.fs.park(in)
-		h.fs.staleSizes.RefreshNow(h.nodeID()) // if this fails, checkSizedRead takes over
+		t.park(in)
+		t.staleSizes.RefreshNow(h.nodeID()) // if this fails, checkSizedRead takes over
 	}
 }
 
@@ -234,12 +236,12 @@ func (f *FS) describeOneVersion(in *fuse.GetAttrIn, out *fuse.AttrOut) (*state.N
 // until the host has caught up, so it may be repeated.
 func (h *handle) prepareFirstRead(cancel <-chan struct{}, in *fuse.ReadIn) fuse.Status {
 	f := h.fs
-	if f.options.Linearizable || (f.catchesUpAfterOpen() && f.unreadFiles.needsCatchUp(h)) {
+	if f.options.Linearizable || (f.unreadFiles.catchesUpAfterOpen() && f.unreadFiles.needsCatchUp(h)) {
 		c := f.call(&in.InHeader, cancel)
 		if isPageRead(in) {
 			c.Idle = nil // a reload cannot replay it
 		}
-		if st := f.catchUp(c); st != fuse.OK {
+		if st := f.unreadFiles.catchUp(c); st != fuse.OK {
 			return st
 		}
 	}
@@ -338,7 +340,7 @@ func (d dispatcher) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status 
 		d.unreadFiles.noteWrite(h.ino, in.Pid)
 	}
 	st := d.FS.Flush(cancel, in)
-	if ok && st == fuse.OK && h.hasCopiedNothing(&in.InHeader) {
+	if ok && st == fuse.OK && d.unreadFiles.hasCopiedNothing(h, &in.InHeader) {
 		return fuse.Status(syscall.ESTALE)
 	}
 	return st

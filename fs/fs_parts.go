@@ -14,4 +14,7 @@ func (f *FS) connectParts() {
 	f.ephemeral = ephemeralFiles{core: f.core}
 	f.staleCalls = staleCalls{core: f.core, ephemeral: &f.ephemeral}
 	f.emptyFiles = emptyFiles{core: f.core, unlinked: &f.unlinked}
+	f.sizes = kernelSizes{core: f.core}
+	f.unreadFiles = unreadFiles{core: f.core, sizes: &f.sizes}
+	f.rangeOwners = rangeOwners{core: f.core}
 }

@@ -51,9 +51,9 @@ func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 
 // hasLostRanges reports whether any byte-range locks that a process or its parent held on a file
 // have been lost.
-func (f *FS) hasLostRanges(p byterange.Process) bool {
-	return f.rangeOwners.HasLost(f.host.CheckSession) &&
-		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
+func (ro *rangeOwners) hasLostRanges(p byterange.Process) bool {
+	return ro.HasLost(ro.host.CheckSession) &&
+		ro.HasLost(ro.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
 // runUnlessRangesLost runs a callback that requests a byte-range lock for the process p. It returns
@@ -65,7 +65,7 @@ func (f *FS) hasLostRanges(p byterange.Process) bool {
 func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost
-	if !f.hasLostRanges(p) {
+	if !f.rangeOwners.hasLostRanges(p) {
 		err = request()
 	}
 	if isEnded := !f.rangeRequests.Remove(unique); isEnded && err != nil {
@@ -80,7 +80,7 @@ func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request fun
 // notice the loss.
 func (f *FS) cancelLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
-		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {
+		if f.rangeOwners.hasLostRanges(p) && f.rangeRequests.Remove(unique) {
 			f.kernel.Interrupt(unique)
 		}
 	}

@@ -105,7 +105,10 @@ func (h *handle) pageHolder() *handle {
 	all := append([]*handle{h}, h.fs.handles.ofResource(h.ino)...)
 	for _, matches := range []func(*handle) bool{
 		func(o *handle) bool { return o.lock.Mode().Writes() },
-		func(o *handle) bool { session, err := o.checkRanges(0); return session != 0 && err == nil },
+		func(o *handle) bool {
+			session, err := h.fs.rangeOwners.checkRanges(o, 0)
+			return session != 0 && err == nil
+		},
 		func(o *handle) bool { return o.isLost(0) },
 	} {
 		if i := slices.IndexFunc(all, matches); i >= 0 {
@@ -124,7 +127,7 @@ func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a read-only descriptor may be in sendfile(2)
 			h.mu.Lock()
 			h.endVersion()
-			h.ensureWork().sizeSharing.isPinned = true
+			h.fs.sizes.pin(h)
 			h.mu.Unlock()
 		}
 		n, st = h.readValue(buf, in)

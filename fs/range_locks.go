@@ -25,7 +25,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 
 	// Commit mapped writes before an unlock or a downgrade gives up the range that protects them.
-	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 && h.flushMappedWrites(c) != nil {
+	if !r.Write && h.fs.rangeOwners.hasRanges(h, in.Owner) && h.flushMappedWrites(c) != nil {
 		if in.Lk.Typ == syscall.F_UNLCK {
 			h.unlockRange(c, r) // unlock anyway: the program may ignore the error
 		}
@@ -41,7 +41,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if !h.mayLockRange(r) {
 		return fuse.EPERM // programs would take EACCES to mean that the range is locked
 	}
-	if _, err := h.checkRanges(in.Owner); err != nil {
+	if _, err := h.fs.rangeOwners.checkRanges(h, in.Owner); err != nil {
 		return status(err, rangeCall)
 	}
 	if h.fs.hasSharedMemoryConflict(h.ino, r) {
@@ -72,7 +72,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.LkIn, r lockd.Range, wait bool) fuse.Status {
 	// Record the owner before the request. If the process is killed while waiting, its close then
 	// releases a lock that was granted in the meantime.
-	h.addRangeOwner(in.Owner)
+	h.fs.rangeOwners.addToHandle(h, in.Owner)
 	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
 	err := h.fs.runUnlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
@@ -98,7 +98,7 @@ func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.Lk
 		return fuse.EAGAIN
 	}
 
-	h.addRangeOwner(in.Owner)
+	h.fs.rangeOwners.addToHandle(h, in.Owner)
 	h.noteSync(r.PID)
 	h.fs.freshness.awaitKernel(&in.InHeader, cancel)
 	return status(h.fs.host.CheckSession(session), rangeCall)
@@ -136,16 +136,16 @@ func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 // the handle, and those that the given lock owner (0 if unknown) has on the same file. It returns
 // lockd.ErrLost if any are lost. Otherwise it returns the session that holds them, or 0 if there
 // are no such locks.
-func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
-	if !h.fs.rangeOwners.HasAny() {
+func (ro *rangeOwners) checkRanges(h *handle, owner uint64) (session uint64, err error) {
+	if !ro.HasAny() {
 		return 0, nil
 	}
-	for _, owner := range h.rangeOwnersWith(owner) {
-		s := h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: owner})
+	for _, owner := range ro.ownersWith(h, owner) {
+		s := ro.Session(byterange.Owner{Ino: h.ino, ID: owner})
 		if s == 0 {
 			continue
 		}
-		if err := h.fs.host.CheckSession(s); err != nil {
+		if err := ro.host.CheckSession(s); err != nil {
 			return s, err
 		}
 		session = s
@@ -153,9 +153,9 @@ func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	return session, nil
 }
 
-// rangeOwnersWith returns the given lock owners, followed by those that have taken byte-range locks
+// ownersWith returns the given lock owners, followed by those that have taken byte-range locks
 // through the handle.
-func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
+func (ro *rangeOwners) ownersWith(h *handle, owners ...uint64) []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
@@ -195,23 +195,35 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 	return fuse.OK
 }
 
-// dropRanges handles a FLUSH by releasing the byte-range locks of the closing process, as POSIX
+// dropOwner handles a FLUSH by releasing the byte-range locks of the closing process, as POSIX
 // requires on every close. It waits until the release is committed, because programs on any host
 // may request the lock as soon as they learn of the close. It does not wait if the process is being
 // killed, because without a quorum the process would appear to hang. Open file description (OFD)
 // locks are unaffected, because their owner never appears in a FLUSH.
-func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
-	h.removeRangeOwner(owner)
-	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.IsDyingOfSignal(c.PID) {
-		_, _ = f.host.Barrier(c) // without a quorum, the locks are released later
+func (ro *rangeOwners) dropOwner(c *lockd.Call, h *handle, owner uint64) {
+	ro.removeFromHandle(h, owner)
+	if ro.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && ro.host.DropRanges(h.ino, owner) && !process.IsDyingOfSignal(c.PID) {
+		_, _ = ro.host.Barrier(c) // without a quorum, the locks are released later
 	}
 }
 
-// dropHandleRanges releases the byte-range locks that remain when a handle is closed. These are the
-// OFD locks, which belong to the handle rather than to a process.
-func (f *FS) dropHandleRanges(ino uint64, owners []uint64) {
-	for _, owner := range owners {
-		f.rangeOwners.Remove(byterange.Owner{Ino: ino, ID: owner})
-		f.host.DropRanges(ino, owner)
+// dropAll releases the byte-range locks that remain when a handle is closed. These are the OFD locks,
+// which belong to the handle rather than to a process.
+func (ro *rangeOwners) dropAll(h *handle) {
+	var owners []uint64
+	h.mu.Lock()
+	if h.work != nil {
+		owners, h.work.rangeOwners = h.work.rangeOwners, nil
 	}
+	h.mu.Unlock()
+
+	for _, owner := range owners {
+		ro.Remove(byterange.Owner{Ino: h.ino, ID: owner})
+		ro.host.DropRanges(h.ino, owner)
+	}
+}
+
+// hasRanges reports whether a lock owner has been granted a byte range of the handle's file.
+func (ro *rangeOwners) hasRanges(h *handle, owner uint64) bool {
+	return ro.Session(byterange.Owner{Ino: h.ino, ID: owner}) != 0
 }

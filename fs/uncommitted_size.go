@@ -37,6 +37,13 @@ type writingHandles struct {
 	handles map[uint64][]*handle // the slices are never modified
 }
 
+// kernelSizes decides which size the kernel has for a file, and which one each caller gets.
+type kernelSizes struct {
+	*core
+
+	writingHandles writingHandles
+}
+
 func (w *writingHandles) set(h *handle, isWriting bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -66,14 +73,26 @@ func (w *writingHandles) get(ino uint64) []*handle {
 }
 
 // trackUncommittedSize is called after a change to the write buffer. The caller must hold mu.
-func (h *handle) trackUncommittedSize(hasDroppedWrites bool) {
+func (ks *kernelSizes) trackUncommittedSize(h *handle, hasDroppedWrites bool) {
 	w := h.work
 	isWriting := w.isPending() && h.hasWriteLock()
-	h.fs.writingHandles.set(h, isWriting)
+	ks.writingHandles.set(h, isWriting)
 	if hasDroppedWrites || (!isWriting && w.sizeSharing.isShared) {
-		h.refreshSize()
+		ks.refreshSize(h)
 	}
 }
+
+// forgetWriter is called when a handle is closed with uncommitted writes.
+func (ks *kernelSizes) forgetWriter(h *handle) { ks.writingHandles.set(h, false) }
+
+// hasWriters reports whether any handle of the mount has uncommitted writes.
+func (ks *kernelSizes) hasWriters() bool { return ks.writingHandles.count.Load() != 0 }
+
+// pin makes the kernel keep the writer's size. The caller must hold mu.
+func (ks *kernelSizes) pin(h *handle) { h.ensureWork().sizeSharing.isPinned = true }
+
+// noteLastClose records whether the last close commits the handle's writes. The caller must hold mu.
+func (ks *kernelSizes) noteLastClose(h *handle, commits bool) { h.work.sizeSharing.isClosing = commits }
 
 // uncommittedSize is a snapshot of a writer's size.
 type uncommittedSize struct {
@@ -84,8 +103,8 @@ type uncommittedSize struct {
 
 // uncommittedSizeOf looks for writes to a resource through the given node ID. Each alias is a
 // separate inode to the kernel, with a size of its own.
-func (f *FS) uncommittedSizeOf(node, ino uint64) (size uncommittedSize, ok bool) {
-	for _, h := range f.writingHandles.get(ino) {
+func (ks *kernelSizes) uncommittedSizeOf(node, ino uint64) (size uncommittedSize, ok bool) {
+	for _, h := range ks.writingHandles.get(ino) {
 		h.mu.Lock()
 		value, isPending := h.writes().uncommittedValue()
 		size = uncommittedSize{h.work.sizeSharing, h, uint64(len(value))}
@@ -96,7 +115,13 @@ func (f *FS) uncommittedSizeOf(node, ino uint64) (size uncommittedSize, ok bool)
 			break
 		}
 	}
-	return size, ok && f.rules.fixedSize == 0
+	return size, ok && ks.rules.fixedSize == 0
+}
+
+// writersSize is like uncommittedSizeOf, but returns only the number of bytes.
+func (ks *kernelSizes) writersSize(node, ino uint64) (bytes uint64, isUncommitted bool) {
+	size, isUncommitted := ks.uncommittedSizeOf(node, ino)
+	return size.bytes, isUncommitted
 }
 
 // noteKernelSize records that a reply gives the kernel a size.
@@ -109,12 +134,12 @@ func (u uncommittedSize) noteKernelSize(size uint64) {
 }
 
 // kernelSize returns the size that the kernel should have for n under the given node ID.
-func (f *FS) kernelSize(node uint64, n *state.Node) uint64 {
-	u, isUncommitted := f.uncommittedSizeOf(node, n.Ino)
+func (ks *kernelSizes) kernelSize(node uint64, n *state.Node) uint64 {
+	u, isUncommitted := ks.uncommittedSizeOf(node, n.Ino)
 	if !isUncommitted {
-		return f.rules.shownSize(len(n.Value))
+		return ks.rules.shownSize(len(n.Value))
 	}
-	if u.isPinned || u.isClosing || f.openNodes.Count(n.Ino) == 1 {
+	if u.isPinned || u.isClosing || ks.openNodes.Count(n.Ino) == 1 {
 		return u.bytes
 	}
 	size := max(u.bytes, uint64(len(n.Value)))
@@ -123,22 +148,22 @@ func (f *FS) kernelSize(node uint64, n *state.Node) uint64 {
 }
 
 // showCallersSize replaces the kernel's size in the reply to a GETATTR with the caller's.
-func (f *FS) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
-	if f.writingHandles.count.Load() == 0 || f.isOwnThread(in.Pid) {
+func (ks *kernelSizes) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
+	if !ks.hasWriters() || ks.isOwnThread(in.Pid) {
 		return
 	}
-	ino := f.inoOf(in.NodeId)
-	u, isUncommitted := f.uncommittedSizeOf(in.NodeId, ino)
-	n := f.host.View().Node(ino)
+	ino := ks.inoOf(in.NodeId)
+	u, isUncommitted := ks.uncommittedSizeOf(in.NodeId, ino)
+	n := ks.host.View().Node(ino)
 	if !isUncommitted || u.isClosing || n == nil {
 		return
 	}
 
 	isWriter, mustKeepKernelSize := false, u.isPinned
 	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
-		isWriter = f.handles.get(in.Fh()) == openFile(u.writer)
+		isWriter = ks.handles.get(in.Fh()) == openFile(u.writer)
 	} else {
-		f.park(&in.InHeader)
+		ks.park(&in.InHeader)
 		call := process.StatCallOf(in.Pid)
 		if call == process.NoStat || (call == process.UnknownCall && u.isPinned) {
 			return
@@ -155,7 +180,7 @@ func (f *FS) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
 	}
 	if mustKeepKernelSize && size != attr.Size {
 		// The kernel passes a reply that an invalidation has overtaken to stat(2), but does not store it.
-		_ = f.kernel.InvalInode(in.NodeId, -1, 0) // fails only after unmounting
+		_ = ks.kernel.InvalInode(in.NodeId, -1, 0) // fails only after unmounting
 	} else {
 		u.noteKernelSize(size)
 	}
@@ -173,16 +198,16 @@ func isCatInto(thread uint32, writer *handle) bool {
 // prepareSeekToEnd is called for the GETATTR of an lseek(2). The kernel then seeks by its own size,
 // and ignores the reply if another process's has come in between. So for a writer, the kernel's size
 // must be right before the reply.
-func (h *handle) prepareSeekToEnd(in *fuse.InHeader) fuse.Status {
+func (ks *kernelSizes) prepareSeekToEnd(h *handle, in *fuse.InHeader) fuse.Status {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.hasWriteLock() || h.fs.rules.truncate != truncateInBuffer {
+	if !h.hasWriteLock() || ks.rules.truncate != truncateInBuffer {
 		return fuse.OK
 	}
 	sharing := &h.ensureWork().sizeSharing
 	if !sharing.isPinned && h.work.isPending() {
 		// This voids the replies that are still on their way. It fails only after unmounting.
-		_ = h.fs.kernel.InvalInode(h.nodeID(), -1, 0)
+		_ = ks.kernel.InvalInode(h.nodeID(), -1, 0)
 	}
 	sharing.isPinned = true
 	if !sharing.isShared {
@@ -190,8 +215,8 @@ func (h *handle) prepareSeekToEnd(in *fuse.InHeader) fuse.Status {
 	}
 
 	h.mu.Unlock()
-	h.fs.park(in)
-	isRefreshed := h.fs.staleSizes.RefreshNow(h.nodeID())
+	ks.park(in)
+	isRefreshed := ks.staleSizes.RefreshNow(h.nodeID())
 	h.mu.Lock()
 	if !isRefreshed {
 		return fuse.EIO
@@ -201,12 +226,15 @@ func (h *handle) prepareSeekToEnd(in *fuse.InHeader) fuse.Status {
 }
 
 // prepareSizeForReader is called by OPEN, because a reader may go straight to sendfile(2).
-func (h *handle) prepareSizeForReader() {
-	u, isUncommitted := h.fs.uncommittedSizeOf(h.nodeID(), h.ino)
+func (ks *kernelSizes) prepareSizeForReader(h *handle) {
+	if !ks.hasWriters() {
+		return
+	}
+	u, isUncommitted := ks.uncommittedSizeOf(h.nodeID(), h.ino)
 	if !isUncommitted || u.isPinned || u.writer == h {
 		return
 	}
 	if n := h.currentNode(); n != nil && u.bytes < uint64(len(n.Value)) {
-		h.fs.staleSizes.Add(h.nodeID(), func() bool { return true })
+		ks.staleSizes.Add(h.nodeID(), func() bool { return true })
 	}
 }

@@ -17,6 +17,9 @@ import (
 // out those since its open. No request therefore costs more with the number of descriptors.
 // unread_sizes.go has the methods that record sizes.
 type unreadFiles struct {
+	*core
+	sizes *kernelSizes
+
 	count        atomic.Int64 // length of files
 	processCount atomic.Int64 // length of processes
 
@@ -262,7 +265,7 @@ func (t *unreadFiles) noteGrant(h *handle) {
 	if t.processCount.Load() == 0 {
 		return
 	}
-	pid := h.fs.host.ProcessOf(&h.lock, h.lock.Opener)
+	pid := t.host.ProcessOf(&h.lock, h.lock.Opener)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if p := t.processes[pid]; p != nil && pid != 0 {

@@ -15,7 +15,7 @@ func (h *handle) settleBuffer() (marked <-chan struct{}) {
 	buffer := &h.work.writeBuffer
 	isMarkDue := buffer.TakeMark()
 	h.updateWorkCharge()
-	h.trackUncommittedSize(isMarkDue)
+	h.fs.sizes.trackUncommittedSize(h, isMarkDue)
 	if !h.hasWriteLock() {
 		return nil // whatever ended the lock or the loan marks the value, if writes were pending
 	}

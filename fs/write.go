@@ -88,7 +88,7 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		case atEnd:
 			return buffer.Append(e, data)
 		case off == 0 && h.flags&writesReplace != 0:
-			h.refreshSize()
+			h.fs.sizes.refreshSize(h)
 			return buffer.Rewrite(e, data)
 		case off == 0 && h.fs.rules.truncate == ignoreTruncate:
 			buffer.Restart() // this view has no other way to start a new value
@@ -175,7 +175,7 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 		return 0, status(err, treeCall)
 	}
 	if n := h.currentNode(); w.atEnd && n != nil && uint64(len(n.Value)) != w.off+uint64(len(w.data)) {
-		h.refreshSize() // the append did not land where the kernel expected
+		h.fs.sizes.refreshSize(h) // the append did not land where the kernel expected
 	}
 	return uint32(len(w.data)), fuse.OK
 }
@@ -223,7 +223,7 @@ func (h *handle) resizeBuffer(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.S
 	writer := writebuffer.Writer{Owner: resizeOwner(in), IsMapping: in.Valid&fuse.FATTR_LOCKOWNER == 0}
 	return h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
 		if in.Size > uint64(len(e.Current.Value)) {
-			h.work.sizeSharing.isPinned = true
+			h.fs.sizes.pin(h)
 		}
 		return buffer.Resize(e, in.Size)
 	})
