@@ -280,9 +280,9 @@ func (b *backgroundOpen) replacePlaceholder(h *handle) {
 	}
 
 	b.joinFeed(h)
-	if key := b.placeholder.pollKey(); key != 0 {
-		h.notePoll(key, conn.PollScheduleNotify)
-		h.wakePollers()
+	if key := b.placeholder.fs.notices.pollKey(b.placeholder); key != 0 {
+		h.fs.notices.notePoll(h, key, conn.PollScheduleNotify)
+		h.fs.notices.wakePollers(h)
 	}
 	b.placeholder.close()
 }
@@ -292,8 +292,8 @@ func (b *backgroundOpen) joinFeed(h *handle) {
 	if b.alias.FeedID == 0 {
 		return
 	}
-	member := h.joinFeed(b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
-	if member != nil && h.hasOutcome() {
+	member := h.fs.notices.joinFeed(h, b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
+	if member != nil && h.fs.notices.hasOutcome(h) {
 		member.NoteChange()
 	}
 }
@@ -332,8 +332,7 @@ func (b *backgroundOpen) export() BackgroundOpenHandover {
 // importBackgroundOpen restores an open whose placeholder, and alias or channel, have been imported.
 func (f *FS) importBackgroundOpen(x BackgroundOpenHandover) {
 	h := f.handles.get(x.FileID).(*handle)
-	h.notices.requestErr = nil // see backgroundOpens.exportTo
-	h.takeNotice()
+	f.notices.forgetFailure(h)
 
 	b := &backgroundOpen{fs: f, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
 	b.alias, _ = f.aliases.Get(h.nodeID())

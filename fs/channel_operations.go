@@ -22,10 +22,10 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 		errno = syscall.ENXIO
 	case r.Verb == requestline.Release:
 		ch.release(c, l, h, r)
-	case h.isPlaceholder(), !h.hasJoinedFeed():
-		errno = h.notGrantedErrno()
+	case h.isPlaceholder(), !h.fs.notices.hasJoinedFeed(h):
+		errno = h.fs.notices.notGrantedErrno(h)
 	case r.Verb == requestline.Convert && h.lock.Mode() == queue.None && !h.isLost(0):
-		errno = h.notGrantedErrno()
+		errno = h.fs.notices.notGrantedErrno(h)
 	case r.Verb == requestline.Convert:
 		errno = h.changeByAlias(c, aliasNode{Alias: r.Alias})
 	case r.Verb == requestline.Cancel:
@@ -40,45 +40,45 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 
 	if errno != 0 {
 		if ok {
-			h.reportLossFirst(c)
+			h.fs.notices.reportLossFirst(c, h)
 		}
 		ch.answerFailure(r, errno)
 	}
 }
 
 // hasJoinedFeed is false for a moment after a handle has replaced its placeholder.
-func (h *handle) hasJoinedFeed() bool {
+func (ln *lockNotices) hasJoinedFeed(h *handle) bool {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	return h.notices != nil && h.notices.feedMember != nil
 }
 
 // reportLossFirst makes the feed report a loss, if there is one, ahead of any later answer.
-func (h *handle) reportLossFirst(c *lockd.Call) {
-	if !h.isLost(0) || !h.hasJoinedFeed() {
+func (ln *lockNotices) reportLossFirst(c *lockd.Call, h *handle) {
+	if !h.isLost(0) || !ln.hasJoinedFeed(h) {
 		return
 	}
-	h.awaitLossReason(c)
+	ln.awaitLossReason(c, h)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.notices.feedMember.NoteChange()
 }
 
 // awaitLossReason returns why a lock that is known to be lost was lost.
-func (h *handle) awaitLossReason(c *lockd.Call) string {
-	if reason := h.lossReason(); reason != "" {
+func (ln *lockNotices) awaitLossReason(c *lockd.Call, h *handle) string {
+	if reason := ln.lossReason(h); reason != "" {
 		return reason
 	}
-	h.fs.host.AwaitNotices(c)
-	return h.lossReason()
+	ln.host.AwaitNotices(c)
+	return ln.lossReason(h)
 }
 
 // sendsValueWithGrant reports whether the value can be read without a wait, as by getValue.
-func (h *handle) sendsValueWithGrant(mode queue.Mode) bool {
+func (ln *lockNotices) sendsValueWithGrant(h *handle, mode queue.Mode) bool {
 	if !h.isOfChannel() || !mode.Reads() || !h.permissions.Includes(permission.Read) {
 		return false
 	}
-	return !h.needsLinearizableRead() && h.fs.hostMounts.pendingOps.DoneOf(h.ino) == nil
+	return !h.needsLinearizableRead() && ln.hostMounts.pendingOps.DoneOf(h.ino) == nil
 }
 
 // needsLinearizableRead is false for a lock that keeps writers out, whose value is the latest anyway.
@@ -179,7 +179,7 @@ func (ch *channel) release(c *lockd.Call, l *channelLock, h *handle, r requestli
 	answer := feed.Answer{Head: fmt.Sprintf("released tag=%d errno=0", r.Tag)}
 	if h.isLost(0) {
 		head := fmt.Sprintf("released tag=%d errno=%d reason=", r.Tag, syscall.EIO)
-		answer = feed.Answer{Head: head, Tail: []byte(h.awaitLossReason(c)), IsTailOptional: true}
+		answer = feed.Answer{Head: head, Tail: []byte(h.fs.notices.awaitLossReason(c, h)), IsTailOptional: true}
 	}
 	ch.feed.AnswerAfter(func() { ch.closeHandles(r.MarksValue, l.fileID) }, answer)
 }

@@ -106,17 +106,7 @@ func (h *handle) releaseMemory() {
 		h.updateWorkCharge()
 	}
 	h.mu.Unlock()
-
-	h.noticesMu.Lock()
-	defer h.noticesMu.Unlock()
-	h.isClosed = true
-	if h.notices != nil {
-		h.notices.queue = nil
-		h.updateNoticesCharge()
-		if member := h.notices.feedMember; member != nil {
-			member.Leave()
-		}
-	}
+	h.fs.notices.discard(h)
 }
 
 // replyVirtual completes the OPEN of a virtual file, whose contents the daemon generates.

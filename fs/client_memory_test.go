@@ -28,7 +28,7 @@ func TestNoticesDoNotUseRootsMemoryReserve(t *testing.T) {
 		if more := ledger.Total() - full; more != 0 {
 			t.Errorf("with a path of %d bytes, %d bytes of the reserve are used", len(path), more)
 		}
-		if n, _ := h.takeNotice(); n.Kind != notice.Lost || n.dropped != 1 || (path == "/short" && n.Path != path) {
+		if n, _ := h.fs.notices.take(h); n.Kind != notice.Lost || n.dropped != 1 || (path == "/short" && n.Path != path) {
 			t.Errorf("got notice %+v, want the Lost notice with one dropped before it", n)
 		}
 	}

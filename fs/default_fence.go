@@ -301,7 +301,7 @@ func (f *FS) guardImportedHandles() {
 			continue
 		}
 		flags := fencetable.OpenerClosed
-		if h.hasOwnMode() || h.pollKey() != 0 {
+		if h.hasOwnMode() || f.notices.pollKey(h) != 0 {
 			flags |= fencetable.IgnoresLoss
 		}
 		f.host.GuardDescriptor(&h.lock, flags, false)

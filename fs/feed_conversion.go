@@ -61,7 +61,7 @@ func (h *handle) changeByAlias(c *lockd.Call, a aliasNode) syscall.Errno {
 	if a.Kind == alias.Convert {
 		return h.startFeedConversion(c, a)
 	}
-	if h.latestFeedConversion().isWaiting && h.fs.host.Cancel(&h.lock) {
+	if h.fs.notices.latestFeedConversion(h).isWaiting && h.fs.host.Cancel(&h.lock) {
 		h.Notice(notice.Notice{Kind: notice.Failed, Mode: h.lock.Mode(), Err: syscall.ECANCELED})
 	}
 	return 0
@@ -69,7 +69,7 @@ func (h *handle) changeByAlias(c *lockd.Call, a aliasNode) syscall.Errno {
 
 // startFeedConversion is the counterpart of ioctlConvert. The caller must hold h.lockTurnstile.
 func (h *handle) startFeedConversion(c *lockd.Call, a aliasNode) syscall.Errno {
-	previous := h.latestFeedConversion()
+	previous := h.fs.notices.latestFeedConversion(h)
 	if previous.isWaiting && !h.isLost(0) {
 		return syscall.EBUSY
 	}
@@ -77,28 +77,28 @@ func (h *handle) startFeedConversion(c *lockd.Call, a aliasNode) syscall.Errno {
 	r := a.openRequest().lockRequest(false)
 	r.Opens = false
 	h.endLostLoan()
-	h.dropBlockingNotices() // those from before the previous conversion
-	h.setFeedConversion(feedConversion{id: a.Conversion, isWaiting: true})
+	h.fs.notices.dropBlocking(h) // those from before the previous conversion
+	h.fs.notices.setFeedConversion(h, feedConversion{id: a.Conversion, isWaiting: true})
 	err := h.convert(c, r, true)
 	if err == nil {
 		h.setInvalidatesAtClose(a.Flags&ioc.IvClose != 0)
 		return 0
 	}
 
-	h.setFeedConversion(previous)
+	h.fs.notices.setFeedConversion(h, previous)
 	if failed, isCommitFailure := errors.AsType[commitFailure](err); isCommitFailure {
 		return failed.errno
 	}
 	return errno(err, lockCall)
 }
 
-func (h *handle) latestFeedConversion() feedConversion {
+func (ln *lockNotices) latestFeedConversion(h *handle) feedConversion {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	return h.notices.conversion
 }
 
-func (h *handle) setFeedConversion(conversion feedConversion) {
+func (ln *lockNotices) setFeedConversion(h *handle, conversion feedConversion) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.notices.conversion = conversion

@@ -30,7 +30,7 @@ func (f *FS) openStreamWithFeed(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out
 	if file == nil {
 		return fuse.Status(syscall.ENXIO)
 	}
-	stream := f.notices.Subscribe(c, nodeid.Resource(a.node), in.Flags|syscall.O_NONBLOCK)
+	stream := f.noticeSource.Subscribe(c, nodeid.Resource(a.node), in.Flags|syscall.O_NONBLOCK)
 	stream.JoinFeed(file, a.Tag)
 	return f.replyVirtual(in, stream, out)
 }
@@ -65,7 +65,7 @@ func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, 
 // requestWithFeed requests a lock whose outcome is reported by a feed. Not even a try-lock waits for
 // its outcome, which takes a second if the holder's host is silent.
 func (h *handle) requestWithFeed(c *lockd.Call, r lockd.Request, o openRequest) syscall.Errno {
-	if h.joinFeed(o.feedID, o.tag, o.reportsBlocking) == nil {
+	if h.fs.notices.joinFeed(h, o.feedID, o.tag, o.reportsBlocking) == nil {
 		return syscall.ENXIO
 	}
 	return errno(h.requestAsync(c, r), lockCall)
@@ -91,14 +91,14 @@ func (lf *lockFinder) findFeedMember(uid uint32, o openRequest) (*handle, syscal
 
 // joinFeed adds the handle to a feed of the user who opened it. It returns nil if there is no such
 // feed, or if the handle has been closed.
-func (h *handle) joinFeed(id, tag uint64, reportsBlocking bool) *feed.Member {
-	file := h.fs.findFeed(h.lock.OpenerUID, id)
+func (ln *lockNotices) joinFeed(h *handle, id, tag uint64, reportsBlocking bool) *feed.Member {
+	file := ln.findFeed(h.lock.OpenerUID, id)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if file == nil || h.isClosed {
 		return nil
 	}
-	h.ensureNotices().feedMember = file.Join(tag, h)
+	ln.ensureQueue(h).feedMember = file.Join(tag, h)
 	h.notices.reportsBlocking = reportsBlocking
 	return h.notices.feedMember
 }
@@ -113,21 +113,30 @@ func (f *FS) rejoinFeeds(files []FileHandover) {
 		if x.Follow != nil && x.Follow.FeedID != 0 {
 			f.handles.get(x.ID).(*follow.Stream).JoinFeed(f.findFeed(x.UID, x.Follow.FeedID), x.Follow.Tag)
 		}
-		if x.Handle == nil || x.Handle.FeedID == 0 {
-			continue
-		}
-		h := f.handles.get(x.ID).(*handle)
-		if member := h.joinFeed(x.Handle.FeedID, x.Handle.Tag, x.Handle.ReportsBlocking); member != nil {
-			h.setFeedConversion(feedConversion{id: x.Handle.Conversion, isWaiting: x.Handle.IsConverting, errno: syscall.Errno(x.Handle.ConversionErrno)})
-			member.NoteChange()
+		if x.Handle != nil {
+			f.notices.rejoinFeed(f.handles.get(x.ID).(*handle), x.Handle)
 		}
 	}
 }
 
+// rejoinFeed links a handle to its feed, if any, once a reload has imported both.
+func (ln *lockNotices) rejoinFeed(h *handle, x *HandleHandover) {
+	if x.FeedID == 0 {
+		return
+	}
+	if member := ln.joinFeed(h, x.FeedID, x.Tag, x.ReportsBlocking); member != nil {
+		ln.setFeedConversion(h, feedConversion{id: x.Conversion, isWaiting: x.IsConverting, errno: syscall.Errno(x.ConversionErrno)})
+		member.NoteChange()
+	}
+}
+
 // FeedStatus implements [feed.Request].
-func (h *handle) FeedStatus() feed.Status {
+func (h *handle) FeedStatus() feed.Status { return h.fs.notices.feedStatus(h) }
+
+// feedStatus returns what the handle's feed reports about its lock.
+func (ln *lockNotices) feedStatus(h *handle) feed.Status {
 	// Read the conversion first, so that its outcome never comes with the old mode.
-	conversion := h.latestFeedConversion()
+	conversion := ln.latestFeedConversion(h)
 	mode := h.lock.Mode()
 	grant := feed.Status{Outcome: feed.Granted, Mode: mode, Token: h.lock.Token()}
 	if conversion.isWaiting {
@@ -137,9 +146,9 @@ func (h *handle) FeedStatus() feed.Status {
 		grant.Conversion = conversion.id
 		grant.Errno = conversion.errno
 	}
-	sendsValue := h.sendsValueWithGrant(mode)
+	sendsValue := ln.sendsValueWithGrant(h, mode)
 	if n := h.currentNode(); n != nil {
-		grant.ValueSize = len(h.fs.rules.shownValue(n.Value, n.Invalid))
+		grant.ValueSize = len(ln.rules.shownValue(n.Value, n.Invalid))
 		grant.IsValid = !n.Invalid
 		if sendsValue {
 			grant.Value = n.Value
@@ -147,8 +156,8 @@ func (h *handle) FeedStatus() feed.Status {
 	}
 
 	// Check for a loss last, so that the token and the size were read under the lock.
-	if h.fs.host.CheckLock(&h.lock) != nil {
-		return feed.Status{Outcome: feed.Lost, Reason: h.lossReason()}
+	if ln.host.CheckLock(&h.lock) != nil {
+		return feed.Status{Outcome: feed.Lost, Reason: ln.lossReason(h)}
 	}
 
 	h.noticesMu.Lock()

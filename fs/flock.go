@@ -154,12 +154,12 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 		h.lentLoan().endAndAwaitCommit(c)
 		err := h.fs.host.Convert(c, &h.lock, r)
 		h.noteGrant()
-		h.dropBlockingNotices()
+		h.fs.notices.dropBlocking(h)
 		return err
 	case held != queue.None:
 		h.lentLoan().endAndAwaitCommit(c)
 		h.fs.host.Release(&h.lock)
-		h.dropBlockingNotices()
+		h.fs.notices.dropBlocking(h)
 	}
 
 	err := h.fs.requestLock(c, &h.lock, r)

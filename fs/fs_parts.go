@@ -17,4 +17,5 @@ func (f *FS) connectParts() {
 	f.sizes = kernelSizes{core: f.core}
 	f.unreadFiles = unreadFiles{core: f.core, sizes: &f.sizes}
 	f.rangeOwners = rangeOwners{core: f.core}
+	f.notices = lockNotices{core: f.core}
 }

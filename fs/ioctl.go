@@ -98,26 +98,49 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 			return status(err, lockCall)
 		}
 	}
-	return fuse.Status(ioctls[cmd](h, c, payload, reply))
+	return fuse.Status(f.serveOnHandle(c, h, cmd, payload, reply))
 }
 
-// ioctls maps each ioctl that operates on a handle to its handler.
-var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) syscall.Errno{
-	ioc.CmdRequest:        (*handle).ioctlRequest,
-	ioc.CmdConvert:        (*handle).ioctlConvert,
-	ioc.CmdToken:          (*handle).ioctlToken,
-	ioc.CmdSequencer:      (*handle).ioctlSequencer,
-	ioc.CmdNotice:         (*handle).ioctlNotice,
-	ioc.CmdValueGet:       (*handle).ioctlValueGet,
-	ioc.CmdValueSet:       (*handle).ioctlValueSet,
-	ioc.CmdInfo:           (*handle).ioctlInfo,
-	ioc.CmdCancel:         (*handle).ioctlCancel,
-	ioc.CmdInvalid:        (*handle).ioctlInvalid,
-	ioc.CmdEndPersistence: (*handle).ioctlEndPersistence,
-	ioc.CmdUpdate:         (*handle).ioctlUpdate,
-	ioc.CmdRelease:        (*handle).ioctlRelease,
-	ioc.CmdLease:          (*handle).ioctlLease,
-	ioc.CmdTerms:          (*handle).ioctlHoldOptions,
+// isHandleIoctl reports whether an ioctl operates on a handle.
+func isHandleIoctl(cmd uint32) bool {
+	return ioc.Size(cmd) != 0 && cmd != ioc.CmdCheck && cmd != ioc.CmdAlone && cmd != ioc.CmdEntries
+}
+
+// serveOnHandle passes such an ioctl to the component that it concerns.
+func (f *FS) serveOnHandle(c *lockd.Call, h *handle, cmd uint32, payload, reply []byte) syscall.Errno {
+	switch cmd {
+	case ioc.CmdRequest:
+		return h.ioctlRequest(c, payload, reply)
+	case ioc.CmdConvert:
+		return h.ioctlConvert(c, payload, reply)
+	case ioc.CmdToken:
+		return h.ioctlToken(c, payload, reply)
+	case ioc.CmdSequencer:
+		return h.ioctlSequencer(c, payload, reply)
+	case ioc.CmdNotice:
+		return f.notices.ioctlNotice(c, h, payload, reply)
+	case ioc.CmdValueGet:
+		return h.ioctlValueGet(c, payload, reply)
+	case ioc.CmdValueSet:
+		return h.ioctlValueSet(c, payload, reply)
+	case ioc.CmdInfo:
+		return h.ioctlInfo(c, payload, reply)
+	case ioc.CmdCancel:
+		return h.ioctlCancel(c, payload, reply)
+	case ioc.CmdInvalid:
+		return h.ioctlInvalid(c, payload, reply)
+	case ioc.CmdEndPersistence:
+		return h.ioctlEndPersistence(c, payload, reply)
+	case ioc.CmdUpdate:
+		return h.ioctlUpdate(c, payload, reply)
+	case ioc.CmdRelease:
+		return h.ioctlRelease(c, payload, reply)
+	case ioc.CmdLease:
+		return h.ioctlLease(c, payload, reply)
+	case ioc.CmdTerms:
+		return h.ioctlHoldOptions(c, payload, reply)
+	}
+	return syscall.ENOTTY
 }
 
 // ioctlFlags pairs each ioc flag with the corresponding queue flag. The ioc flags that are not
@@ -355,12 +378,12 @@ var noticeKinds = map[notice.Kind]ioc.Kind{
 	notice.HostLeft: ioc.HostLeft, notice.Overflow: ioc.Overflow, notice.Failed: ioc.Failed,
 }
 
-func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (ln *lockNotices) ioctlNotice(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeNotice(payload); err != nil {
 		return syscall.EINVAL
 	}
-	h.awaitLossNotice(c)
-	n, ok := h.takeNotice()
+	ln.awaitLossNotice(c, h)
+	n, ok := ln.take(h)
 	if !ok {
 		return syscall.EAGAIN
 	}
@@ -370,7 +393,7 @@ func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno
 		Lost: uint32(min(n.dropped, math.MaxUint32)), Left: uint32(n.remaining), Line: n.String(),
 		Errno: uint32(errno(n.Err, lockCall)),
 	}
-	if n.Kind == notice.Blocking && n.By.Host == h.fs.host.Name() {
+	if n.Kind == notice.Blocking && n.By.Host == ln.host.Name() {
 		a.PID = n.By.PID
 	}
 	a.Encode(reply)
@@ -392,12 +415,7 @@ func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 		return syscall.ENAMETOOLONG
 	}
 
-	h.noticesMu.Lock()
-	if h.notices != nil {
-		a.Notices = uint32(len(h.notices.queue))
-	}
-	h.noticesMu.Unlock()
-
+	a.Notices = uint32(h.fs.notices.count(h))
 	if hasLock {
 		a.Mode = uint32(l.Mode)
 		a.Wanted = uint32(l.Wanted)

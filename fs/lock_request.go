@@ -231,7 +231,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 		err = h.fs.requestWithRetry(c, h.ino, func() error { return h.fs.host.Convert(c, &h.lock, r) })
 	}
 	h.noteGrant()
-	h.dropBlockingNotices()
+	h.fs.notices.dropBlocking(h)
 	return err
 }
 
@@ -239,7 +239,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 func (h *handle) releaseLock() {
 	h.fs.scratchFiles.of(h).noteRelease()
 	h.fs.ephemeral.releaseAndDelete(h)
-	h.dropBlockingNotices()
+	h.fs.notices.dropBlocking(h)
 }
 
 // releaseAndDelete releases a handle's lock, which can delete an ephemeral file. In that case, later

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// notices is a queue of the notices about a handle's lock that the program has not read yet, oldest
+// noticeQueue is a queue of the notices about a handle's lock that the program has not read yet, oldest
 // first. On overflow, the oldest are dropped.
-type notices struct {
+type noticeQueue struct {
 	queue   []notice.Notice
 	dropped uint64 // notices dropped since the last one was taken
 	charge  memory.Charge
@@ -35,7 +35,12 @@ type notices struct {
 // maxNotices is the number of notices that are kept for a handle.
 const maxNotices = 64
 
-func (n *notices) add(next notice.Notice) {
+// lockNotices tells a program what happens to a handle's lock, through ioctl(2), poll(2) or a feed.
+type lockNotices struct {
+	*core
+}
+
+func (n *noticeQueue) add(next notice.Notice) {
 	if len(n.queue) == maxNotices {
 		n.queue = slices.Delete(n.queue, 0, 1)
 		n.dropped++
@@ -44,7 +49,7 @@ func (n *notices) add(next notice.Notice) {
 }
 
 // hasBlocking reports whether a notice says that the lock has blocked a request in the given mode.
-func (n *notices) hasBlocking(held queue.Mode) bool {
+func (n *noticeQueue) hasBlocking(held queue.Mode) bool {
 	return slices.ContainsFunc(n.queue, func(queued notice.Notice) bool {
 		return queued.Kind == notice.Blocking && queued.Mode == held
 	})
@@ -60,7 +65,7 @@ const unchargedBytes = 384
 
 // chargedBytes returns how much of the queue's memory counts toward the user's limit: its size
 // minus unchargedBytes.
-func (n *notices) chargedBytes() int {
+func (n *noticeQueue) chargedBytes() int {
 	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(notice.Notice{}))
 	for i := range n.queue {
 		bytes += n.queue[i].Size()
@@ -68,11 +73,11 @@ func (n *notices) chargedBytes() int {
 	return max(0, bytes-unchargedBytes)
 }
 
-// updateNoticesCharge charges the memory of the queued notices to the user who opened the handle.
+// updateCharge charges the memory of the queued notices to the user who opened the handle.
 // If the user cannot afford them, only the newest notice is kept. Its Path field is also cleared if
 // the notice is larger than unchargedBytes. The caller must hold noticesMu.
-func (h *handle) updateNoticesCharge() {
-	ledger, n := h.fs.host.Memory(), h.notices
+func (ln *lockNotices) updateCharge(h *handle) {
+	ledger, n := ln.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
 		last := len(n.queue) - 1
 		n.queue, n.dropped = []notice.Notice{n.queue[last]}, n.dropped+uint64(last)
@@ -91,7 +96,7 @@ type takenNotice struct {
 }
 
 // take removes the oldest notice. ok is false if there is none.
-func (n *notices) take() (t takenNotice, ok bool) {
+func (n *noticeQueue) take() (t takenNotice, ok bool) {
 	if len(n.queue) == 0 {
 		return takenNotice{}, false
 	}
@@ -106,30 +111,39 @@ func (n *notices) take() (t takenNotice, ok bool) {
 	return t, true
 }
 
-// ensureNotices returns h.notices, allocating it if necessary. The caller must hold noticesMu.
-func (h *handle) ensureNotices() *notices {
+// ensureQueue returns h.notices, allocating it if necessary. The caller must hold noticesMu.
+func (ln *lockNotices) ensureQueue(h *handle) *noticeQueue {
 	if h.notices == nil {
-		h.notices = &notices{charge: memory.Charge{UID: h.lock.OpenerUID, Kind: memory.Notices}}
+		h.notices = &noticeQueue{charge: memory.Charge{UID: h.lock.OpenerUID, Kind: memory.Notices}}
 	}
 	return h.notices
 }
 
 var _ notice.Listener = (*handle)(nil)
 
-// Notice implements [notice.Listener]. It queues a notice about the handle's lock and wakes any
-// pollers.
+// Notice implements [notice.Listener].
 func (h *handle) Notice(n notice.Notice) {
 	if n.Kind == notice.Granted || n.Kind == notice.Converted {
 		h.noteGrant()
 	}
+	h.fs.notices.deliver(h, n)
+	if blocksRequest(&n) {
+		h.fs.scratchFiles.of(h).noteBlocking()
+	}
+}
 
+// blocksRequest is false for the Blocking notice of a drain, which has a reason and no request.
+func blocksRequest(n *notice.Notice) bool { return n.Kind == notice.Blocking && n.Reason == "" }
+
+// deliver queues a notice about the handle's lock and wakes any pollers.
+func (ln *lockNotices) deliver(h *handle, n notice.Notice) {
 	h.noticesMu.Lock()
 	if h.isClosed {
 		h.noticesMu.Unlock()
 		return
 	}
 
-	h.ensureNotices()
+	ln.ensureQueue(h)
 	switch n.Kind {
 	case notice.Failed:
 		if h.lock.Mode() == queue.None { // a failed conversion leaves the lock usable
@@ -139,9 +153,8 @@ func (h *handle) Notice(n notice.Notice) {
 	case notice.Blocking:
 		h.notices.isBlocking = true
 		h.notices.add(n)
-		if n.Reason == "" { // that of a drain has a reason, and no request
-			h.fs.hostMounts.emitBlockingEvent(h)
-			h.fs.scratchFiles.of(h).noteBlocking()
+		if blocksRequest(&n) {
+			ln.hostMounts.emitBlockingEvent(h)
 		}
 	case notice.Lost:
 		h.notices.hasLoss = true
@@ -155,16 +168,16 @@ func (h *handle) Notice(n notice.Notice) {
 	if (isOutcome || endsConversion || isWanted) && h.notices.feedMember != nil {
 		h.notices.feedMember.NoteChange()
 	}
-	h.updateNoticesCharge()
+	ln.updateCharge(h)
 	h.noticesMu.Unlock()
 
-	h.wakePollers()
+	ln.wakePollers(h)
 }
 
-// dropBlockingNotices discards outdated Blocking notices after the lock has been released or
+// dropBlocking discards outdated Blocking notices after the lock has been released or
 // converted. A notice is outdated if it was queued while the lock had a different mode. If the
 // converted lock still blocks a request, the holder gets a new notice.
-func (h *handle) dropBlockingNotices() {
+func (ln *lockNotices) dropBlocking(h *handle) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if h.notices == nil {
@@ -179,22 +192,22 @@ func (h *handle) dropBlockingNotices() {
 	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n notice.Notice) bool {
 		return n.Kind == notice.Blocking && (mode == queue.None || n.Mode != mode)
 	})
-	h.updateNoticesCharge()
+	ln.updateCharge(h)
 }
 
 // awaitLossNotice waits for the Lost notice if the lock is lost but the notice has not been queued
 // yet. A program that has seen POLLERR or EIO can therefore always read the reason.
-func (h *handle) awaitLossNotice(c *lockd.Call) {
+func (ln *lockNotices) awaitLossNotice(c *lockd.Call, h *handle) {
 	h.noticesMu.Lock()
 	hasAnswer := h.notices != nil && (h.notices.hasLoss || len(h.notices.queue) > 0)
 	h.noticesMu.Unlock()
-	if !hasAnswer && h.fs.host.CheckLock(&h.lock) != nil {
-		h.fs.host.AwaitNotices(c)
+	if !hasAnswer && ln.host.CheckLock(&h.lock) != nil {
+		ln.host.AwaitNotices(c)
 	}
 }
 
 // lossReason returns the reason in the handle's unread Lost notice, or "" if there is none.
-func (h *handle) lossReason() string {
+func (ln *lockNotices) lossReason(h *handle) string {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if h.notices == nil {
@@ -208,21 +221,52 @@ func (h *handle) lossReason() string {
 	return ""
 }
 
-// takeNotice removes the oldest notice of the handle. ok is false if there is none.
-func (h *handle) takeNotice() (t takenNotice, ok bool) {
+// take removes the oldest notice of the handle. ok is false if there is none.
+func (ln *lockNotices) take(h *handle) (t takenNotice, ok bool) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if h.notices == nil {
 		return takenNotice{}, false
 	}
-	defer h.updateNoticesCharge()
+	defer ln.updateCharge(h)
 	return h.notices.take()
 }
 
 // hasOutcome reports whether a new asynchronous request has stopped waiting.
-func (h *handle) hasOutcome() bool {
+func (ln *lockNotices) hasOutcome(h *handle) bool {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	hasEnded := h.notices != nil && (h.notices.requestErr != nil || h.notices.hasLoss)
 	return hasEnded || h.lock.Mode() != queue.None
+}
+
+// count returns the number of the handle's unread notices.
+func (ln *lockNotices) count(h *handle) int {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	if h.notices == nil {
+		return 0
+	}
+	return len(h.notices.queue)
+}
+
+// discard frees the notices of a closed handle, and drops any that come later.
+func (ln *lockNotices) discard(h *handle) {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	h.isClosed = true
+	if h.notices != nil {
+		h.notices.queue = nil
+		ln.updateCharge(h)
+		if member := h.notices.feedMember; member != nil {
+			member.Leave()
+		}
+	}
+}
+
+// forgetFailure undoes the failure that a handover records for a background open; see
+// backgroundOpens.exportTo.
+func (ln *lockNotices) forgetFailure(h *handle) {
+	h.notices.requestErr = nil
+	ln.take(h)
 }

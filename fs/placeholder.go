@@ -29,7 +29,7 @@ func (h *handle) isPlaceholder() bool { return h.ino == placeholderIno }
 // ioctl proceeds as usual, with the handle that the descriptor has by then.
 func (f *FS) placeholderIoctl(in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, isDone bool) {
 	h, ok := f.handles.get(in.Fh).(*handle)
-	if !ok || !h.isPlaceholder() || ioctls[in.Cmd] == nil || len(reply) < ioc.Size(in.Cmd) {
+	if !ok || !h.isPlaceholder() || !isHandleIoctl(in.Cmd) || len(reply) < ioc.Size(in.Cmd) {
 		return 0, false
 	}
 
@@ -48,12 +48,12 @@ func (f *FS) placeholderIoctl(in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, 
 		ioc.Token{}.Encode(reply)
 		return 0, true
 	}
-	return h.notGrantedErrno(), true
+	return f.notices.notGrantedErrno(h), true
 }
 
 func (h *handle) placeholderInfo() ioc.Info {
 	info := ioc.Info{View: h.fs.rules.ioc}
-	if !h.hasOutcome() {
+	if !h.fs.notices.hasOutcome(h) {
 		a, _ := h.fs.aliases.Get(h.nodeID())
 		info.State = ioc.Waiting
 		info.Wanted = uint32(a.Mode)

@@ -12,11 +12,11 @@ import (
 func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	switch file := f.handles.get(fh).(type) {
 	case *handle:
-		file.notePoll(kh, flags)
+		f.notices.notePoll(file, kh, flags)
 		if file.isPlaceholder() && f.handles.get(fh) != openFile(file) {
 			return f.Poll(fh, kh, flags, 0) // its replacement may not have taken over kh
 		}
-		return file.pollEvents()
+		return f.notices.pollEvents(file)
 	case virtualfile.File:
 		return file.Poll(kh, flags)
 	}
@@ -25,14 +25,14 @@ func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 
 // notePoll registers a poller. It must be called before the events are computed, so that no wakeup
 // is missed.
-func (h *handle) notePoll(kh uint64, flags uint32) {
+func (ln *lockNotices) notePoll(h *handle, kh uint64, flags uint32) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	h.ensureNotices().pollWaiters.NotePoll(kh, flags)
+	ln.ensureQueue(h).pollWaiters.NotePoll(kh, flags)
 }
 
 // pollKey returns the kernel's poll handle, or 0 if nobody has polled.
-func (h *handle) pollKey() uint64 {
+func (ln *lockNotices) pollKey(h *handle) uint64 {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if h.notices == nil {
@@ -42,18 +42,18 @@ func (h *handle) pollKey() uint64 {
 }
 
 // wakePollers wakes the programs that are polling the handle. The caller must not hold any mutex.
-func (h *handle) wakePollers() {
+func (ln *lockNotices) wakePollers(h *handle) {
 	h.noticesMu.Lock()
 	n := h.notices
 	h.noticesMu.Unlock()
 	if n != nil {
-		n.pollWaiters.Wake(h.fs.kernel)
+		n.pollWaiters.Wake(ln.kernel)
 	}
 }
 
-func (h *handle) pollEvents() uint32 {
-	if h.fs.rules.pollsBlocking {
-		return h.pollBlocking()
+func (ln *lockNotices) pollEvents(h *handle) uint32 {
+	if ln.rules.pollsBlocking {
+		return ln.pollBlocking(h)
 	}
 
 	mode := h.lock.Mode()
@@ -85,7 +85,7 @@ func (h *handle) pollEvents() uint32 {
 
 // pollBlocking returns POLLIN while the handle's lock is blocking another lock request. This
 // matches poll(2) on the kernel's dlmfs file system.
-func (h *handle) pollBlocking() uint32 {
+func (ln *lockNotices) pollBlocking(h *handle) uint32 {
 	h.noticesMu.Lock()
 	blocking := h.notices != nil && h.notices.isBlocking
 	if blocking {
@@ -98,7 +98,7 @@ func (h *handle) pollBlocking() uint32 {
 	if h.isLost(0) {
 		return conn.PollLost
 	}
-	if !blocking || !h.fs.host.IsBlocking(&h.lock) {
+	if !blocking || !ln.host.IsBlocking(&h.lock) {
 		return 0
 	}
 
