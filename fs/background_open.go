@@ -274,7 +274,7 @@ func (b *backgroundOpen) replacePlaceholder(h *handle) {
 	isReplaced := false
 	b.fs.backgroundOpens.finish(b, func() { isReplaced = b.fs.handles.replace(b.fileID, h) })
 	if !isReplaced {
-		h.setInvalidatesAtClose(false)
+		h.fs.writer.setInvalidatesAtClose(h, false)
 		h.close()
 		return
 	}

@@ -24,6 +24,7 @@ import (
 //
 // The mutexes of the two handles are never held together.
 type loan struct {
+	writer   *valueWriter
 	lender   *handle
 	borrower *handle
 
@@ -55,12 +56,12 @@ func (h *handle) borrowOwnLock(c *lockd.Call, o openRequest, try bool) syscall.E
 		return syscall.ENOLCK
 	case !mode.Writes():
 		return syscall.EACCES
-	case lender.lentLoan() != nil:
+	case h.fs.writer.lentLoan(lender) != nil:
 		return syscall.EBUSY
 	}
 
 	h.holderPID = h.fs.host.ProcessOf(&h.lock, c.PID)
-	lender.lendTo(h)
+	h.fs.writer.lendTo(lender, h)
 
 	// RELEASE cannot wait for the turnstile. It removes the lender from the table before it looks for
 	// a loan, so either it has seen this loan, or the lender is missing here.
@@ -85,7 +86,7 @@ func (lf *lockFinder) findLender(c *lockd.Call, o openRequest) (*handle, syscall
 
 // wouldOverwriteJob reports whether a borrower that is opened with the given flags could destroy the
 // record of a job's last start, which is the first line of its value.
-func (h *handle) wouldOverwriteJob(flags uint32) bool {
+func (vw *valueWriter) wouldOverwriteJob(h *handle, flags uint32) bool {
 	n := h.currentNode()
 	if n == nil || flags&(syscall.O_APPEND|syscall.O_TRUNC) == syscall.O_APPEND {
 		return false
@@ -96,18 +97,18 @@ func (h *handle) wouldOverwriteJob(flags uint32) bool {
 
 // restoreLoan reconnects a borrower to its lock after a reload. A borrower is
 // handed over as lost, and stays lost if that lock is gone.
-func (h *handle) restoreLoan(x *HandleHandover) {
-	lender, ok := h.fs.host.WriterListener(h.ino).(*handle)
+func (vw *valueWriter) restoreLoan(h *handle, x *HandleHandover) {
+	lender, ok := vw.host.WriterListener(h.ino).(*handle)
 	if ok && lender.lock.Token() == x.BorrowedToken {
-		h.fs.host.Release(&h.lock) // clears the loss
-		lender.lendTo(h)
+		vw.host.Release(&h.lock) // clears the loss
+		vw.lendTo(lender, h)
 		h.borrowedLoan().hasFailed.Store(x.HasFailedLoan)
-		h.settleImportedBuffer()
+		vw.settleImportedBuffer(h)
 	}
 }
 
-func (h *handle) lendTo(borrower *handle) {
-	l := &loan{lender: h, borrower: borrower, closed: make(chan struct{})}
+func (vw *valueWriter) lendTo(h *handle, borrower *handle) {
+	l := &loan{writer: vw, lender: h, borrower: borrower, closed: make(chan struct{})}
 	borrower.mu.Lock()
 	borrower.ensureWork().borrowed = l
 	borrower.mu.Unlock()
@@ -125,7 +126,7 @@ func (h *handle) borrowedLoan() *loan {
 }
 
 // lentLoan returns the current loan of h's lock, or nil.
-func (h *handle) lentLoan() *loan {
+func (vw *valueWriter) lentLoan(h *handle) *loan {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work == nil {
@@ -136,8 +137,8 @@ func (h *handle) lentLoan() *loan {
 
 // endLostLoan must be called before h requests or converts a lock, so that the grant does not revive
 // the loan of an earlier write lock.
-func (h *handle) endLostLoan() {
-	if l := h.lentLoan(); l.isLost() {
+func (vw *valueWriter) endLostLoan(h *handle) {
+	if l := vw.lentLoan(h); l.isLost() {
 		l.end()
 	}
 }
@@ -157,21 +158,21 @@ func (l *loan) isLost() bool {
 	}
 	lock := &l.lender.lock
 	// Read isEnded last, because it is set before the lender gets a write lock again.
-	return !lock.Mode().Writes() || l.lender.fs.host.CheckLock(lock) != nil || l.isEnded.Load()
+	return !lock.Mode().Writes() || l.writer.host.CheckLock(lock) != nil || l.isEnded.Load()
 }
 
 // commit commits the borrower's value. The lender cannot give up its lock in the meantime.
 func (l *loan) commit(c *lockd.Call, build commitBuilder) error {
 	lender := l.lender
-	lender.lockAfterCommit(c)
-	done := lender.startCommit()
+	l.writer.lockAfterCommit(c, lender)
+	done := l.writer.startCommit(lender)
 	lender.mu.Unlock()
 	defer done()
 
 	if l.isLost() {
 		return lockd.ErrLost
 	}
-	if err := l.borrower.commitWithRetries(c, &lender.lock, lockd.OwnWrites|lockd.BorrowedWrites, build); err != nil {
+	if err := l.writer.commitWithRetries(c, l.borrower, &lender.lock, lockd.OwnWrites|lockd.BorrowedWrites, build); err != nil {
 		return err
 	}
 
@@ -179,7 +180,7 @@ func (l *loan) commit(c *lockd.Call, build commitBuilder) error {
 	lender.mu.Lock()
 	defer lender.mu.Unlock()
 	lender.work.writeBuffer.Supersede()
-	lender.settleBuffer()
+	l.writer.settleBuffer(lender)
 	lender.endVersion()
 	return nil
 }
@@ -206,7 +207,7 @@ func (l *loan) end() {
 func (l *loan) reportFailure() {
 	if l != nil && l.hasFailed.Load() {
 		l.lender.work.writeBuffer.CancelTruncation()
-		l.lender.settleBuffer()
+		l.writer.settleBuffer(l.lender)
 	}
 }
 
@@ -218,9 +219,9 @@ func (l *loan) endUnderLock(c *lockd.Call) {
 		return
 	}
 	l.end()
-	if l.lender.fs.host.HasUnfinishedWork(&l.lender.lock, lockd.BorrowedWrites) {
-		l.lender.markValueInvalid(c)
-		l.lender.fs.host.SetInvalidatesOnLoss(&l.lender.lock, lockd.BorrowedWrites, false)
+	if l.writer.host.HasUnfinishedWork(&l.lender.lock, lockd.BorrowedWrites) {
+		l.writer.markValueInvalid(c, l.lender)
+		l.writer.host.SetInvalidatesOnLoss(&l.lender.lock, lockd.BorrowedWrites, false)
 	}
 }
 
@@ -230,7 +231,7 @@ func (l *loan) endAndAwaitCommit(c *lockd.Call) {
 		return
 	}
 	l.end()
-	l.lender.lockAfterCommit(c)
+	l.writer.lockAfterCommit(c, l.lender)
 	l.lender.mu.Unlock()
 	l.endUnderLock(c)
 }

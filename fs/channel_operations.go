@@ -139,10 +139,10 @@ func (ch *channel) setValue(c *lockd.Call, l *channelLock, h *handle, r requestl
 		defer ch.mu.Unlock()
 		l.hasFailedSet = errno != 0
 	}()
-	if limit := h.writeLimit(); len(r.Data) > limit.Size {
+	if limit := h.fs.writer.writeLimit(h); len(r.Data) > limit.Size {
 		return limit.Errno
 	}
-	if errno := h.replaceValue(c, r.Data); errno != 0 {
+	if errno := h.fs.writer.replaceValue(c, h, r.Data); errno != 0 {
 		return errno
 	}
 	n := h.currentNode()
@@ -173,8 +173,8 @@ func (ch *channel) release(c *lockd.Call, l *channelLock, h *handle, r requestli
 	r.MarksValue = r.MarksValue || l.hasFailedSet
 	ch.mu.Unlock()
 	if r.MarksValue && h.lock.Mode().Writes() {
-		h.setInvalidatesAtClose(true)
-		h.invalidateUnlessPersistent(c)
+		h.fs.writer.setInvalidatesAtClose(h, true)
+		h.fs.writer.invalidateUnlessPersistent(c, h)
 	}
 	answer := feed.Answer{Head: fmt.Sprintf("released tag=%d errno=0", r.Tag)}
 	if h.isLost(0) {
@@ -192,7 +192,7 @@ func (ch *channel) closeHandles(marksValues bool, fileIDs ...uint64) {
 	handles := make([]*handle, 0, len(fileIDs))
 	for _, id := range fileIDs {
 		if h, ok := ch.fs.removeFile(id).(*handle); ok {
-			h.setInvalidatesAtClose(marksValues && h.lock.Mode().Writes())
+			h.fs.writer.setInvalidatesAtClose(h, marksValues && h.lock.Mode().Writes())
 			handles = append(handles, h)
 		}
 	}

@@ -78,18 +78,18 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 	return fuse.OK
 }
 
-// chargeWork counts the growth of the handle's buffers (h.work) against the memory limit of the
+// chargeBuffers counts the growth of the handle's buffers (h.work) against the memory limit of the
 // user who opened it. If it returns ENOMEM, the caller must undo the growth and call
 // updateWorkCharge. The caller must hold mu.
-func (h *handle) chargeWork() syscall.Errno {
-	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), treeCall)
+func (vw *valueWriter) chargeBuffers(h *handle) syscall.Errno {
+	return errno(vw.host.Memory().TrySet(&h.work.charge, h.work.size()), treeCall)
 }
 
-// updateWorkCharge counts the current size of the handle's buffers (h.work) as memory used by the
+// updateCharge counts the current size of the handle's buffers (h.work) as memory used by the
 // user who opened it. Unlike chargeWork, it ignores the memory limit. The caller must hold mu.
-func (h *handle) updateWorkCharge() {
+func (vw *valueWriter) updateCharge(h *handle) {
 	if h.work != nil {
-		h.fs.host.Memory().Set(&h.work.charge, h.work.size())
+		vw.host.Memory().Set(&h.work.charge, h.work.size())
 	}
 }
 
@@ -97,16 +97,23 @@ func (h *handle) updateWorkCharge() {
 func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
-	if w := h.work; w != nil {
-		if w.writeBuffer.IsPending() {
-			h.fs.sizes.forgetWriter(h)
-		}
-		w.writeBuffer, w.pieces = writebuffer.Buffer{}, nil
+	if h.work != nil {
+		h.fs.writer.freeBuffers(h)
 		h.endVersion()
-		h.updateWorkCharge()
 	}
 	h.mu.Unlock()
 	h.fs.notices.discard(h)
+}
+
+// freeBuffers is called when a handle is closed. The caller must hold mu.
+func (vw *valueWriter) freeBuffers(h *handle) {
+	w := h.work
+	if w.writeBuffer.IsPending() {
+		vw.sizes.forgetWriter(h)
+	}
+	w.writeBuffer = writebuffer.Buffer{}
+	w.pieces = nil
+	vw.updateCharge(h)
 }
 
 // replyVirtual completes the OPEN of a virtual file, whose contents the daemon generates.

@@ -114,5 +114,5 @@ func TestMemoryLimitAllowsPageReadsButNotWaitingWrites(t *testing.T) {
 	h, cancel := r.lock.handles.get(fh).(*handle), make(chan struct{})
 	close(cancel)
 	h.work.commitDoneCh = make(chan struct{})
-	r.wantStatus("a write during a commit", h.lockToWrite(&fuse.InHeader{}, cancel, writebuffer.Writer{}), refused)
+	r.wantStatus("a write during a commit", h.fs.writer.lockToWrite(h, &fuse.InHeader{}, cancel, writebuffer.Writer{}), refused)
 }

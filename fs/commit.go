@@ -21,8 +21,8 @@ import (
 
 // commit commits the buffered writes, if any, and waits for the result. It also returns the error of
 // an earlier failure that close(2) has yet to report.
-func (h *handle) commit(c *lockd.Call) syscall.Errno {
-	done, errno := h.commitExclusively(c)
+func (vw *valueWriter) commit(c *lockd.Call, h *handle) syscall.Errno {
+	done, errno := vw.commitExclusively(c, h)
 	done()
 	return errno
 }
@@ -30,11 +30,11 @@ func (h *handle) commit(c *lockd.Call) syscall.Errno {
 // commitExclusively is like commit, but also blocks all writes and commits on the handle until the
 // returned function is called. This lets the caller convert the lock to a read mode without a write
 // slipping in between. The caller must call the function even after an error.
-func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Errno) {
-	h.lockAfterCommit(c)
+func (vw *valueWriter) commitExclusively(c *lockd.Call, h *handle) (done func(), errno syscall.Errno) {
+	vw.lockAfterCommit(c, h)
 	defer h.mu.Unlock()
 	w := h.ensureWork()
-	done = h.startCommit()
+	done = vw.startCommit(h)
 
 	w.lent.reportFailure()
 	buffer := &w.writeBuffer
@@ -45,7 +45,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		return done, 0
 	}
 
-	errno = h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {
+	errno = vw.proposeCommit(c, h, func(current writebuffer.Version) *statepb.Commit {
 		if !buffer.IsPending() { // another thread's write has been refused
 			return nil
 		}
@@ -53,12 +53,12 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	})
 	if errno != 0 {
 		buffer.Fail(errno)
-		h.settleBuffer()
+		vw.settleBuffer(h)
 		return done, errno
 	}
 
 	buffer.NoteCommit()
-	if marked := h.settleBuffer(); marked != nil { // a helper was killed
+	if marked := vw.settleBuffer(h); marked != nil { // a helper was killed
 		h.mu.Unlock()
 		awaitMark(c, marked)
 		h.mu.Lock()
@@ -68,7 +68,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 
 // startCommit keeps other writes and commits out until the returned function is called. The caller
 // must hold mu, from lockAfterCommit, and must release it before calling that function.
-func (h *handle) startCommit() (done func()) {
+func (vw *valueWriter) startCommit(h *handle) (done func()) {
 	w := h.ensureWork()
 	over := make(chan struct{})
 	w.commitDoneCh = over
@@ -86,12 +86,12 @@ type commitBuilder func(current writebuffer.Version) *statepb.Commit
 
 // proposeCommit sends a commit to the log under the lock that h holds or borrows, and waits for it.
 // The caller must hold mu, which is released during the wait, and must have called startCommit.
-func (h *handle) proposeCommit(c *lockd.Call, build commitBuilder) syscall.Errno {
+func (vw *valueWriter) proposeCommit(c *lockd.Call, h *handle, build commitBuilder) syscall.Errno {
 	l := h.work.borrowed
 	h.mu.Unlock()
 	var err error
 	if l == nil {
-		err = h.commitWithRetries(c, &h.lock, lockd.OwnWrites, build)
+		err = vw.commitWithRetries(c, h, &h.lock, lockd.OwnWrites, build)
 	} else {
 		err = l.commit(c, build)
 	}
@@ -106,9 +106,9 @@ func (h *handle) proposeCommit(c *lockd.Call, build commitBuilder) syscall.Errno
 
 // commitWithRetries repeats a commit if the file's generation rises while the commit is on its way.
 // Links, renames and writes in the posix view can cause that, because they need no lock.
-func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, finishes lockd.UnfinishedWork, build commitBuilder) error {
+func (vw *valueWriter) commitWithRetries(c *lockd.Call, h *handle, lock *lockd.Lock, finishes lockd.UnfinishedWork, build commitBuilder) error {
 	for range maxRetries {
-		if err := h.fs.host.CheckLock(lock); err != nil {
+		if err := vw.host.CheckLock(lock); err != nil {
 			return err
 		}
 		n := h.currentNode()
@@ -122,9 +122,9 @@ func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, finishes loc
 			break
 		}
 
-		err := h.fs.host.CommitWrites(c, lock, op, finishes)
+		err := vw.host.CommitWrites(c, lock, op, finishes)
 		if op.GetAppend() != nil {
-			h.fs.sizes.refreshSize(h) // the append did not land where the kernel expected
+			vw.sizes.refreshSize(h) // the append did not land where the kernel expected
 		}
 		if !errors.Is(err, state.Stale) {
 			return err
@@ -138,7 +138,7 @@ func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, finishes loc
 
 // lockAfterCommit waits until no commit is in progress, and returns with mu held. It cannot be
 // interrupted, but no commit outlasts the lease.
-func (h *handle) lockAfterCommit(c *lockd.Call) {
+func (vw *valueWriter) lockAfterCommit(c *lockd.Call, h *handle) {
 	for {
 		h.mu.Lock()
 		committing := h.writes().commitDone()
@@ -168,29 +168,33 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if !ok {
 		return fuse.OK
 	}
-	errno := h.commit(f.call(&in.InHeader, cancel))
+	errno := f.writer.commit(f.call(&in.InHeader, cancel), h)
 	if errno == 0 && h.isLost(0) {
 		errno = syscall.EIO
 	}
 	h.noteSync(process.Tgid(in.Pid))
+	return fuse.Status(cmp.Or(errno, f.writer.unreportedFailure(h)))
+}
 
+// unreportedFailure returns the error that close(2) has yet to report. It must follow a commit.
+func (vw *valueWriter) unreportedFailure(h *handle) syscall.Errno {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return fuse.Status(cmp.Or(errno, h.work.writeBuffer.Failure()))
+	return h.work.writeBuffer.Failure()
 }
 
 // replaceValue commits a complete new value on behalf of an ioctl, replacing any buffered writes.
 // If it fails, the caller is told, and the buffered writes stay.
-func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
-	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
+func (vw *valueWriter) replaceValue(c *lockd.Call, h *handle, value []byte) syscall.Errno {
+	if errno := vw.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
 	}
-	if h.fs.rules.isWriteThrough && !h.hasOwnMode() {
-		return errno(h.commitUnbuffered(c, 0, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: value}}), treeCall)
+	if vw.rules.isWriteThrough && !h.hasOwnMode() {
+		return errno(vw.commitUnbuffered(c, h, 0, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: value}}), treeCall)
 	}
 
-	h.lockAfterCommit(c)
-	done := h.startCommit()
+	vw.lockAfterCommit(c, h)
+	done := vw.startCommit(h)
 	defer done()
 	defer h.mu.Unlock()
 	// Another thread may have converted the lock since the caller checked the mode.
@@ -201,12 +205,12 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 		return syscall.EIO
 	}
 
-	errno := h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {
+	errno := vw.proposeCommit(c, h, func(current writebuffer.Version) *statepb.Commit {
 		return &statepb.Commit{Ino: h.ino, BaseGeneration: current.Generation, Change: &statepb.Commit_Whole{Whole: value}}
 	})
 	if errno == 0 {
 		h.work.writeBuffer.NoteReplacement()
-		h.settleBuffer()
+		vw.settleBuffer(h)
 	}
 	return errno
 }
@@ -214,20 +218,20 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 // commitUnbuffered applies a change directly to the latest value, bypassing the write buffer. If
 // the program holds a flock(2) lock or byte-range locks, the commit succeeds only if the session
 // that holds them is still alive.
-func (h *handle) commitUnbuffered(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
+func (vw *valueWriter) commitUnbuffered(c *lockd.Call, h *handle, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
-	return h.fs.unlinked.retryWithRetention(c, h.ino, func() error {
-		session, err := h.fs.rangeOwners.checkRanges(h, owner)
+	return vw.unlinked.retryWithRetention(c, h.ino, func() error {
+		session, err := vw.rangeOwners.checkRanges(h, owner)
 		switch {
 		case err != nil:
 			return err
 		case h.lock.Mode() != queue.None:
-			_, err = h.fs.host.Commit(c, &h.lock, commit)
+			_, err = vw.host.Commit(c, &h.lock, commit)
 		case h.lock.Err() != nil:
 			// The lock has no mode because it was lost after the caller's check.
 			err = lockd.ErrLost
 		default:
-			err = h.fs.host.CommitInSession(c, session, commit)
+			err = vw.host.CommitInSession(c, session, commit)
 		}
 		return err
 	})

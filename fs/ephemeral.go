@@ -147,8 +147,8 @@ func (ef *ephemeralFiles) find(dir uint64, name string) uint64 {
 // publishes its value at the close that also releases its lock. In a directory with ephemeral=1, that
 // deletes the file, unless another lock keeps it. The write must fail, because shells ignore the
 // result of a close. That also refuses the rare writer that would have called fsync(2).
-func (h *handle) checkEphemeralOutput() syscall.Errno {
-	v := h.fs.host.View()
+func (vw *valueWriter) checkEphemeralOutput(h *handle) syscall.Errno {
+	v := vw.host.View()
 	n := v.Node(h.ino)
 	if n == nil || n.Dir || n.Member != nil || n.IsInMaintenance() {
 		return 0
@@ -158,9 +158,9 @@ func (h *handle) checkEphemeralOutput() syscall.Errno {
 	}
 
 	h.mu.Lock()
-	releasesAtCommit := h.isRedirection() && !h.isBorrower()
+	releasesAtCommit := vw.isRedirection(h) && !vw.isBorrower(h)
 	h.mu.Unlock()
-	if !releasesAtCommit || h.fs.ephemeral.hasSecondLock(v, h.ino) {
+	if !releasesAtCommit || vw.ephemeral.hasSecondLock(v, h.ino) {
 		return 0
 	}
 	return syscall.EMEDIUMTYPE

@@ -76,12 +76,12 @@ func (h *handle) startFeedConversion(c *lockd.Call, a aliasNode) syscall.Errno {
 
 	r := a.openRequest().lockRequest(false)
 	r.Opens = false
-	h.endLostLoan()
+	h.fs.writer.endLostLoan(h)
 	h.fs.notices.dropBlocking(h) // those from before the previous conversion
 	h.fs.notices.setFeedConversion(h, feedConversion{id: a.Conversion, isWaiting: true})
 	err := h.convert(c, r, true)
 	if err == nil {
-		h.setInvalidatesAtClose(a.Flags&ioc.IvClose != 0)
+		h.fs.writer.setInvalidatesAtClose(h, a.Flags&ioc.IvClose != 0)
 		return 0
 	}
 

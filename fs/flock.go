@@ -93,7 +93,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	}
 	defer h.lockTurnstile.Leave()
 
-	h.endLostLoan()
+	h.fs.writer.endLostLoan(h)
 	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: flockRestartWindow}
 	if !wait {
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
@@ -135,7 +135,7 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 		lost = h.flushMappedWrites(c)
 	}
 	if r.Mode == queue.None {
-		h.lentLoan().endAndAwaitCommit(c)
+		h.fs.writer.lentLoan(h).endAndAwaitCommit(c)
 		h.releaseLock()
 	}
 	if r.Mode == queue.None || lost != nil {
@@ -151,13 +151,13 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	case held == r.Mode:
 		return nil
 	case held.Covers(r.Mode):
-		h.lentLoan().endAndAwaitCommit(c)
+		h.fs.writer.lentLoan(h).endAndAwaitCommit(c)
 		err := h.fs.host.Convert(c, &h.lock, r)
 		h.noteGrant()
 		h.fs.notices.dropBlocking(h)
 		return err
 	case held != queue.None:
-		h.lentLoan().endAndAwaitCommit(c)
+		h.fs.writer.lentLoan(h).endAndAwaitCommit(c)
 		h.fs.host.Release(&h.lock)
 		h.fs.notices.dropBlocking(h)
 	}

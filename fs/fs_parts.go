@@ -18,4 +18,12 @@ func (f *FS) connectParts() {
 	f.unreadFiles = unreadFiles{core: f.core, sizes: &f.sizes}
 	f.rangeOwners = rangeOwners{core: f.core}
 	f.notices = lockNotices{core: f.core}
+	f.writer = valueWriter{
+		core:        f.core,
+		emptyFiles:  &f.emptyFiles,
+		ephemeral:   &f.ephemeral,
+		rangeOwners: &f.rangeOwners,
+		sizes:       &f.sizes,
+		unlinked:    &f.unlinked,
+	}
 }

@@ -122,13 +122,13 @@ func (f *FS) serveOnHandle(c *lockd.Call, h *handle, cmd uint32, payload, reply 
 	case ioc.CmdValueGet:
 		return h.ioctlValueGet(c, payload, reply)
 	case ioc.CmdValueSet:
-		return h.ioctlValueSet(c, payload, reply)
+		return f.writer.ioctlValueSet(c, h, payload, reply)
 	case ioc.CmdInfo:
 		return h.ioctlInfo(c, payload, reply)
 	case ioc.CmdCancel:
 		return h.ioctlCancel(c, payload, reply)
 	case ioc.CmdInvalid:
-		return h.ioctlInvalid(c, payload, reply)
+		return f.writer.ioctlInvalid(c, h, payload, reply)
 	case ioc.CmdEndPersistence:
 		return h.ioctlEndPersistence(c, payload, reply)
 	case ioc.CmdUpdate:
@@ -190,13 +190,13 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 	defer h.lockTurnstile.Leave()
 
-	h.endLostLoan()
+	h.fs.writer.endLostLoan(h)
 	request := toLockRequest(r)
 	request.Task = r.Task
 	if err := h.requestMode(c, request, r.Flags); err != nil {
 		return errno(err, lockCall)
 	}
-	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
+	h.fs.writer.setInvalidatesAtClose(h, r.Flags&ioc.IvClose != 0)
 	h.encodeGrant(r, reply)
 	return 0
 }
@@ -211,7 +211,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 	defer h.lockTurnstile.Leave()
 
-	h.endLostLoan()
+	h.fs.writer.endLostLoan(h)
 	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
@@ -222,7 +222,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 
 	h.setOwnMode(true)
-	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
+	h.fs.writer.setInvalidatesAtClose(h, r.Flags&ioc.IvClose != 0)
 	h.encodeGrant(r, reply)
 	return 0
 }
@@ -279,14 +279,14 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		if failed, is := errors.AsType[commitFailure](h.flushMappedWrites(c)); is {
 			return failed.errno
 		}
-		done, errno := h.commitExclusively(c)
+		done, errno := h.fs.writer.commitExclusively(c, h)
 		defer done()
 		if errno != 0 {
 			return errno
 		}
 	}
 
-	h.lentLoan().endUnderLock(c)
+	h.fs.writer.lentLoan(h).endUnderLock(c)
 	h.releaseLock()
 	h.setOwnMode(false)
 	ioc.Token{}.Encode(reply)

@@ -43,7 +43,7 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 		return syscall.EACCES
 	}
 
-	encoding, isComplete, errno := h.addPiece(c, v)
+	encoding, isComplete, errno := h.fs.writer.addPiece(c, h, v)
 	if !isComplete {
 		return errno
 	}
@@ -107,7 +107,7 @@ func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Er
 		if file.Value == nil {
 			continue
 		}
-		if errno := f.dropSetIDBits(c, file.Ino); errno != 0 {
+		if errno := f.writer.dropSetIDBits(c, file.Ino); errno != 0 {
 			return errno
 		}
 	}

@@ -41,23 +41,23 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 
 // ioctlValueSet receives one piece of a new value, and commits the value after the last piece. The
 // pieces must arrive in order.
-func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (vw *valueWriter) ioctlValueSet(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	v, err := ioc.DecodeValue(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
-	if h.fs.options.Restrictions.ReadOnly {
+	if vw.options.Restrictions.ReadOnly {
 		return syscall.EROFS
 	}
 	if errno := h.checkWrite(0); errno != 0 {
 		return errno
 	}
-	limit := h.writeLimit()
+	limit := vw.writeLimit(h)
 	if int64(v.Size) > int64(limit.Size) {
-		return h.refuseValue(limit.Errno)
+		return vw.refuseValue(h, limit.Errno)
 	}
 
-	value, isComplete, errno := h.addPiece(c, v)
+	value, isComplete, errno := vw.addPiece(c, h, v)
 	v.Data = nil
 	if !isComplete {
 		v.Encode(reply)
@@ -65,8 +65,8 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 	}
 
 	c.Origin = nil // the kernel emits no inotify event for an ioctl(2)
-	if errno := h.replaceValue(c, value); errno != 0 {
-		return h.refuseValue(errno)
+	if errno := vw.replaceValue(c, h, value); errno != 0 {
+		return vw.refuseValue(h, errno)
 	}
 	if n, generation := h.currentValue(); n != nil {
 		v.Generation, v.Valid = generation, !n.Invalid
@@ -76,20 +76,20 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 }
 
 // refuseValue tells the write buffer that a new value was not stored, and returns errno.
-func (h *handle) refuseValue(errno syscall.Errno) syscall.Errno {
+func (vw *valueWriter) refuseValue(h *handle, errno syscall.Errno) syscall.Errno {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ensureWork().writeBuffer.CancelTruncation()
-	h.settleBuffer()
+	vw.settleBuffer(h)
 	return errno
 }
 
 // ioctlInvalid marks the value invalid.
-func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (vw *valueWriter) ioctlInvalid(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
-	if h.fs.options.Restrictions.ReadOnly {
+	if vw.options.Restrictions.ReadOnly {
 		return syscall.EROFS
 	}
 	if errno := h.checkWrite(0); errno != 0 {
@@ -98,7 +98,7 @@ func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if !h.lock.Mode().Writes() {
 		return syscall.EACCES
 	}
-	if err := h.fs.host.Invalidate(c, &h.lock, h.ino); err != nil {
+	if err := vw.host.Invalidate(c, &h.lock, h.ino); err != nil {
 		return errno(err, lockCall)
 	}
 	ioc.Token{Token: h.lock.Token(), Mode: uint32(h.lock.Mode())}.Encode(reply)
@@ -108,18 +108,18 @@ func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errn
 // addPiece appends a piece to the value that the calling process is sending through this handle.
 // The memory is charged to the user who opened the handle. After the last piece, addPiece returns
 // the complete value.
-func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
-	process := h.fs.host.ProcessOf(&h.lock, c.PID)
+func (vw *valueWriter) addPiece(c *lockd.Call, h *handle, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
+	process := vw.host.ProcessOf(&h.lock, c.PID)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	pieces := &h.ensureWork().pieces
 	all, isComplete, errno = pieces.addPiece(process, v)
 	if errno == 0 && !isComplete {
-		if errno = h.chargeWork(); errno != 0 {
+		if errno = vw.chargeBuffers(h); errno != 0 {
 			*pieces = slices.Delete(*pieces, len(*pieces)-1, len(*pieces))
 		}
 	}
-	h.updateWorkCharge()
+	vw.updateCharge(h)
 	return all, isComplete, errno
 }
 

@@ -24,23 +24,23 @@ var abruptSignals = []syscall.Signal{
 const minHeirTime = 250 * time.Millisecond
 
 // noteOrderlyClose records the FLUSH of a thread that is not being killed. The caller must hold mu.
-func (h *handle) noteOrderlyClose(thread uint32) {
+func (vw *valueWriter) noteOrderlyClose(h *handle, thread uint32) {
 	h.flags &^= heirWasKilled
 	if thread == h.lock.Opener || thread == h.holderPID {
-		h.fs.hostMounts.openerCloseTimes.note(h.ino, h.fs.host.Now())
+		vw.hostMounts.openerCloseTimes.note(h.ino, vw.host.Now())
 	}
 }
 
 // noteKilledHeir records the FLUSH of an heir that is dying of a signal. The caller must hold mu.
-func (h *handle) noteKilledHeir(signal syscall.Signal) {
-	hasOutlivedOpener := h.fs.host.Now()-h.fs.hostMounts.openerCloseTimes.lastOf(h.ino) >= minHeirTime
+func (vw *valueWriter) noteKilledHeir(h *handle, signal syscall.Signal) {
+	hasOutlivedOpener := vw.host.Now()-vw.hostMounts.openerCloseTimes.lastOf(h.ino) >= minHeirTime
 	if h.holderPID != 0 && hasOutlivedOpener && slices.Contains(abruptSignals, signal) {
 		h.flags |= heirWasKilled
 	}
 }
 
 // isMarkDueForHeir reports whether the last close must mark the value. The caller must hold mu.
-func (h *handle) isMarkDueForHeir() bool {
+func (vw *valueWriter) isMarkDueForHeir(h *handle) bool {
 	if h.flags&heirWasKilled == 0 {
 		return false
 	}

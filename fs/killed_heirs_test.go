@@ -18,16 +18,16 @@ func TestHeirCountsOnlyIfItOutlivesTheOpener(t *testing.T) {
 	defer host.Close()
 	h := &handle{fs: New(Options{Host: host}), ino: 2, holderPID: opener}
 
-	h.noteOrderlyClose(opener)
+	h.fs.writer.noteOrderlyClose(h, opener)
 	now += minHeirTime / 2
-	h.noteKilledHeir(syscall.SIGKILL)
+	h.fs.writer.noteKilledHeir(h, syscall.SIGKILL)
 	if h.hasFlag(heirWasKilled) {
 		t.Error("a helper that dies just after the opener's close counts as the holder")
 	}
 
 	now += minHeirTime
-	h.noteOrderlyClose(opener + 1) // a child of the heir exits
-	h.noteKilledHeir(syscall.SIGKILL)
+	h.fs.writer.noteOrderlyClose(h, opener+1) // a child of the heir exits
+	h.fs.writer.noteKilledHeir(h, syscall.SIGKILL)
 	if !h.hasFlag(heirWasKilled) {
 		t.Error("an heir that has outlived the opener does not count as the holder")
 	}

@@ -212,12 +212,12 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 		if err := h.flushMappedWrites(c); err != nil {
 			return err
 		}
-		done, errno := h.commitExclusively(c)
+		done, errno := h.fs.writer.commitExclusively(c, h)
 		defer done()
 		if errno != 0 {
 			return commitFailure{errno}
 		}
-		h.lentLoan().endUnderLock(c)
+		h.fs.writer.lentLoan(h).endUnderLock(c)
 		if awaitTermEnd := h.fs.host.EndTerm(&h.lock); awaitTermEnd != nil {
 			c.ParkOnce()
 			awaitTermEnd() // the holder must not read the value that it is about to lose

@@ -75,7 +75,7 @@ func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	h.mu.Unlock()
 
 	if hasPages {
-		if errno := h.commit(c); errno != 0 {
+		if errno := h.fs.writer.commit(c, h); errno != 0 {
 			return commitFailure{errno}
 		}
 	}
@@ -159,7 +159,7 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		n, st = uint32(len(data)), status(holder.commitMappedWrites(h.fs.call(&in.InHeader, cancel), in, data), treeCall)
 	default:
 		in.Flags &^= syscall.O_APPEND
-		n, st = holder.write(cancel, in, data)
+		n, st = h.fs.writer.write(holder, cancel, in, data)
 	}
 
 	if st != fuse.OK {
@@ -201,7 +201,7 @@ func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte
 			call := *c
 			write := &statepb.Write{Offset: s.Start, Bytes: data[s.Start-in.Offset : s.End-in.Offset]}
 			commits.Go(func() {
-				errs[i] = h.commitUnbuffered(&call, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
+				errs[i] = h.fs.writer.commitUnbuffered(&call, h, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
 			})
 		}
 		commits.Wait()

@@ -23,41 +23,41 @@ const (
 
 // needsQuorumProof reports whether writes with the given open(2) flags need a proof. The packages
 // check the result of their commits, and ask for writesReplace or open for reading and writing.
-func (h *handle) needsQuorumProof(flags uint32) bool {
+func (vw *valueWriter) needsQuorumProof(h *handle, flags uint32) bool {
 	isWriteOnly := flags&syscall.O_ACCMODE == syscall.O_WRONLY
-	return isWriteOnly && h.fs.rules.truncate == truncateInBuffer && !h.hasFlag(writesReplace)
+	return isWriteOnly && vw.rules.truncate == truncateInBuffer && !h.hasFlag(writesReplace)
 }
 
 // proveQuorumForTruncation must precede the O_TRUNC of an open that has its lock.
-func (h *handle) proveQuorumForTruncation(c *lockd.Call, flags uint32) syscall.Errno {
+func (vw *valueWriter) proveQuorumForTruncation(c *lockd.Call, h *handle, flags uint32) syscall.Errno {
 	n := h.currentNode()
-	if n == nil || len(n.Value) == 0 || flags&syscall.O_NONBLOCK != 0 || !h.needsQuorumProof(flags) {
+	if n == nil || len(n.Value) == 0 || flags&syscall.O_NONBLOCK != 0 || !vw.needsQuorumProof(h, flags) {
 		return 0
 	}
-	return h.proveQuorum(c)
+	return vw.proveQuorum(c, h)
 }
 
 // proveQuorumForWrite must precede a buffered write.
-func (h *handle) proveQuorumForWrite(cancel <-chan struct{}, in *fuse.WriteIn) syscall.Errno {
-	if !h.needsQuorumProof(in.Flags) {
+func (vw *valueWriter) proveQuorumForWrite(h *handle, cancel <-chan struct{}, in *fuse.WriteIn) syscall.Errno {
+	if !vw.needsQuorumProof(h, in.Flags) {
 		return 0
 	}
-	return h.proveQuorum(h.fs.call(&in.InHeader, cancel))
+	return vw.proveQuorum(vw.call(&in.InHeader, cancel), h)
 }
 
 // proveQuorum waits for a proof, unless a recent one still holds.
-func (h *handle) proveQuorum(c *lockd.Call) syscall.Errno {
-	host := h.fs.host
+func (vw *valueWriter) proveQuorum(c *lockd.Call, h *handle) syscall.Errno {
+	host := vw.host
 	began := host.Now()
 	h.mu.Lock()
-	lock, _ := h.writeLock()
+	lock, _ := vw.writeLock(h)
 	isNeeded := h.hasWriteLock() && began >= h.ensureWork().quorumProvenUntil
 	h.mu.Unlock()
 	if !isNeeded {
 		return 0
 	}
 
-	if errno := h.fs.checkWriteMayWait(c.UID); errno != 0 {
+	if errno := vw.checkWriteMayWait(c.UID); errno != 0 {
 		return errno
 	}
 	if host.ProveQuorum(c, lock) != nil {

@@ -9,3 +9,8 @@ type rangeOwners struct {
 
 	byterange.Owners
 }
+
+// exportHandle adds a handle's lock owners to a handover. The caller must hold mu.
+func (ro *rangeOwners) exportHandle(h *handle, x *HandleHandover) { x.RangeOwners = h.work.rangeOwners }
+
+func (ro *rangeOwners) importHandle(h *handle, x *HandleHandover) { h.ensureWork().rangeOwners = x.RangeOwners }

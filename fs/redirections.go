@@ -20,28 +20,28 @@ import (
 //
 // A descriptor that also serves as a lock is no redirection, because its holder may publish several
 // values. That is one with another alias, or on which flock(2) has replaced the PW of the open.
-func (h *handle) isRedirection() bool {
-	if h.fs.rules.truncate != truncateInBuffer || h.flags&(openedAppend|writesReplace) != 0 || h.holderPID == 0 {
+func (vw *valueWriter) isRedirection(h *handle) bool {
+	if vw.rules.truncate != truncateInBuffer || h.flags&(openedAppend|writesReplace) != 0 || h.holderPID == 0 {
 		return false
 	}
-	if h.isBorrower() {
+	if vw.isBorrower(h) {
 		return h.hasWriteLock()
 	}
 	return h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID())
 }
 
 // isBorrower reports whether h was opened as name@pw,held. The caller must hold mu.
-func (h *handle) isBorrower() bool { return h.work != nil && h.work.borrowed != nil }
+func (vw *valueWriter) isBorrower(h *handle) bool { return h.work != nil && h.work.borrowed != nil }
 
 // outcomeOfClose tells what a FLUSH means for a redirection. For other handles, the result is
 // process.NoCommand. The caller must hold mu, which is released while processes are inspected.
-func (h *handle) outcomeOfClose(c *lockd.Call, owner uint64, exit process.Exit) process.CloseOutcome {
-	if !h.isRedirection() || (h.work != nil && h.work.redirection.IsOver()) {
+func (vw *valueWriter) outcomeOfClose(c *lockd.Call, h *handle, owner uint64, exit process.Exit) process.CloseOutcome {
+	if !vw.isRedirection(h) || (h.work != nil && h.work.redirection.IsOver()) {
 		return process.NoCommand
 	}
 	output, isPending := h.writes().uncommittedValue()
 	isOnlyLock := !isPending && (h.work == nil || h.work.redirection.IsUnused())
-	if isOnlyLock && !exit.IsKilled && h.isThreadOfOpener(c.PID) {
+	if isOnlyLock && !exit.IsKilled && vw.isThreadOfOpener(h, c.PID) {
 		if exit.IsExiting {
 			h.ensureWork().redirection.End()
 		}
@@ -59,20 +59,20 @@ func (h *handle) outcomeOfClose(c *lockd.Call, owner uint64, exit process.Exit) 
 }
 
 // noteRedirectedWrite must precede a buffered write. The caller must hold mu.
-func (h *handle) noteRedirectedWrite(thread uint32) {
-	if h.isRedirection() && h.isThreadOfOpener(thread) {
+func (vw *valueWriter) noteRedirectedWrite(h *handle, thread uint32) {
+	if vw.isRedirection(h) && vw.isThreadOfOpener(h, thread) {
 		h.ensureWork().redirection.NoteWriteOfOpener()
 	}
 }
 
 // isThreadOfOpener is for a handle with a write lock. The caller must hold mu.
-func (h *handle) isThreadOfOpener(thread uint32) bool {
+func (vw *valueWriter) isThreadOfOpener(h *handle, thread uint32) bool {
 	return thread == h.lock.Opener || process.Tgid(thread) == h.holderPID
 }
 
 // noteClose reports to the write buffer a close that is no kill, and returns whether it commits. The
 // caller must hold mu.
-func (h *handle) noteClose(c *lockd.Call, owner uint64, outcome process.CloseOutcome) (commits bool) {
+func (vw *valueWriter) noteClose(c *lockd.Call, h *handle, owner uint64, outcome process.CloseOutcome) (commits bool) {
 	buffer := &h.work.writeBuffer
 	switch outcome {
 	case process.CommandEnds:
@@ -87,13 +87,13 @@ func (h *handle) noteClose(c *lockd.Call, owner uint64, outcome process.CloseOut
 
 	// A bare truncation normally waits for RELEASE. But an exit may release the lender before its
 	// borrower. And if the lock is gone, only a commit that fails now can tell the program.
-	isHolderExiting := h.isBorrower() && process.IsExiting(c.PID) && process.Tgid(c.PID) == h.holderPID
-	isDoomed := !h.hasWriteLock() && (h.isBorrower() || !nodeid.IsAlias(h.nodeID()))
+	isHolderExiting := vw.isBorrower(h) && process.IsExiting(c.PID) && process.Tgid(c.PID) == h.holderPID
+	isDoomed := !h.hasWriteLock() && (vw.isBorrower(h) || !nodeid.IsAlias(h.nodeID()))
 	return buffer.Close(owner, isHolderExiting || isDoomed)
 }
 
 // noteKill reports a kill to the write buffer. The caller must hold mu.
-func (h *handle) noteKill(owner uint64, isHolderKilled bool, outcome process.CloseOutcome) {
+func (vw *valueWriter) noteKill(h *handle, owner uint64, isHolderKilled bool, outcome process.CloseOutcome) {
 	buffer := &h.ensureWork().writeBuffer
 	switch outcome {
 	case process.OtherLeaves:

@@ -33,7 +33,7 @@ func (r *writeRun) add(in *fuse.WriteIn, length int) (previous uint32, overwrite
 
 // checkRingWrite returns an error if a write goes to the file's position, and io_uring has just written
 // there or is doing so again.
-func (h *handle) checkRingWrite(in *fuse.WriteIn, length int) syscall.Errno {
+func (vw *valueWriter) checkRingWrite(h *handle, in *fuse.WriteIn, length int) syscall.Errno {
 	if in.Flags&syscall.O_APPEND != 0 {
 		return 0
 	}
@@ -44,7 +44,7 @@ func (h *handle) checkRingWrite(in *fuse.WriteIn, length int) syscall.Errno {
 		return 0
 	}
 
-	h.fs.park(&in.InHeader)
+	vw.park(&in.InHeader)
 	if !process.IsRingWorker(in.Pid) && !process.IsRingWorker(previous) {
 		return 0
 	}
@@ -57,7 +57,7 @@ func (h *handle) checkRingWrite(in *fuse.WriteIn, length int) syscall.Errno {
 
 // endWriteRun is called for ftruncate(2). A program that has emptied its file may well write the same
 // range again. Other sizes do not count, because the kernel sends one after a refused write.
-func (h *handle) endWriteRun(in *fuse.SetAttrIn) {
+func (vw *valueWriter) endWriteRun(h *handle, in *fuse.SetAttrIn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil && in.Size == 0 {

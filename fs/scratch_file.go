@@ -107,8 +107,8 @@ func (s *scratchFile) lend(c *lockd.Call) bool {
 		return false
 	}
 	defer s.writes.Leave()
-	_ = h.commit(c) // convert reports a failure again
-	h.markValueInvalid(c)
+	_ = h.fs.writer.commit(c, h) // convert reports a failure again
+	h.fs.writer.markValueInvalid(c, h)
 	h.setOwnMode(false) // so that it can still read
 	r := lockd.Request{Ino: h.ino, Mode: queue.NL}
 	err := h.convert(c, r, false)
@@ -168,15 +168,15 @@ func (s *scratchFile) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	}
 	defer s.writes.Leave()
 	if h.lock.Mode() != queue.NL {
-		return h.checkAndWrite(cancel, in, data)
+		return h.fs.writer.checkAndWrite(h, cancel, in, data)
 	}
 	// The commit has nothing to store, but fails if earlier writes were discarded.
-	if errno := cmp.Or(h.commit(c), h.fs.dropSetIDBits(c, h.ino)); errno != 0 {
+	if errno := cmp.Or(h.fs.writer.commit(c, h), h.fs.writer.dropSetIDBits(c, h.ino)); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
 	defer s.readLatest()
 	written := writtenBytes{off: in.Offset, atEnd: in.Flags&syscall.O_APPEND != 0, data: data}
-	return h.writeUnbuffered(c, writeOwner(in), written, h.writeLimit())
+	return h.fs.writer.writeUnbuffered(c, h, writeOwner(in), written, h.fs.writer.writeLimit(h))
 }
 
 // resize is like write, for ftruncate(2).
@@ -188,10 +188,10 @@ func (s *scratchFile) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.St
 	}
 	defer s.writes.Leave()
 	if h.lock.Mode() != queue.NL {
-		return h.resizeBuffer(cancel, in)
+		return h.fs.writer.resizeBuffer(h, cancel, in)
 	}
 	defer s.readLatest()
-	return h.resizeUnbuffered(c, in)
+	return h.fs.writer.resizeUnbuffered(c, h, in)
 }
 
 // readLatest makes the descriptor's next read show what it has just committed.
@@ -235,22 +235,21 @@ func (s *scratchFile) enter(c *lockd.Call, wait bool) error {
 		return err
 	}
 	h.setOwnMode(true)
-	s.clearInvalidMark(c)
+	h.fs.writer.clearInvalidMark(c, h)
 	return nil
 }
 
 // clearInvalidMark commits the value again, unless writes were discarded. If that fails, the value
 // stays invalid, which is safe.
-func (s *scratchFile) clearInvalidMark(c *lockd.Call) {
-	h := s.handle
-	h.lockAfterCommit(c)
-	done := h.startCommit()
+func (vw *valueWriter) clearInvalidMark(c *lockd.Call, h *handle) {
+	vw.lockAfterCommit(c, h)
+	done := vw.startCommit(h)
 	defer done()
 	defer h.mu.Unlock()
 	if h.writes().writeBufferState() != writebuffer.None {
 		return
 	}
-	_ = h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {
+	_ = vw.proposeCommit(c, h, func(current writebuffer.Version) *statepb.Commit {
 		n := h.currentNode()
 		if n == nil {
 			return nil
@@ -286,7 +285,7 @@ func (s *scratchFile) rename(c *lockd.Call, op *statepb.Rename) error {
 		return err
 	}
 	defer h.lockTurnstile.Leave()
-	if errno := h.commit(c); errno != 0 {
+	if errno := h.fs.writer.commit(c, h); errno != 0 {
 		return errno
 	}
 	if err := h.fs.host.CheckLock(&h.lock); err != nil {

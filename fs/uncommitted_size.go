@@ -238,3 +238,13 @@ func (ks *kernelSizes) prepareSizeForReader(h *handle) {
 		ks.staleSizes.Add(h.nodeID(), func() bool { return true })
 	}
 }
+
+// exportHandle adds a handle's use of the kernel's size to a handover. The caller must hold mu.
+func (ks *kernelSizes) exportHandle(h *handle, x *HandleHandover) {
+	x.MayShareSize = !h.work.sizeSharing.isPinned
+	x.HasSharedSize = h.work.sizeSharing.isShared
+}
+
+func (ks *kernelSizes) importHandle(h *handle, x *HandleHandover) {
+	h.ensureWork().sizeSharing = sizeSharing{isPinned: !x.MayShareSize, isShared: x.HasSharedSize}
+}

@@ -11,29 +11,29 @@ import (
 
 // settleBuffer must follow every event that is reported to the write buffer, before mu is released.
 // If the event marks the value invalid, the result is that of startMark.
-func (h *handle) settleBuffer() (marked <-chan struct{}) {
+func (vw *valueWriter) settleBuffer(h *handle) (marked <-chan struct{}) {
 	buffer := &h.work.writeBuffer
 	isMarkDue := buffer.TakeMark()
-	h.updateWorkCharge()
-	h.fs.sizes.trackUncommittedSize(h, isMarkDue)
+	vw.updateCharge(h)
+	vw.sizes.trackUncommittedSize(h, isMarkDue)
 	if !h.hasWriteLock() {
 		return nil // whatever ended the lock or the loan marks the value, if writes were pending
 	}
 
-	lock, reason := h.writeLock()
+	lock, reason := vw.writeLock(h)
 	if isMarkDue {
-		marked = h.startMark(lock)
+		marked = vw.startMark(h, lock)
 		if h.work.borrowed != nil {
 			h.work.borrowed.hasFailed.Store(true)
 		}
 	}
-	h.fs.host.SetInvalidatesOnLoss(lock, reason, buffer.IsPending())
+	vw.host.SetInvalidatesOnLoss(lock, reason, buffer.IsPending())
 	return marked
 }
 
 // writeLock returns the lock that h writes under, and what h's writes are to that lock. The caller
 // must hold mu.
-func (h *handle) writeLock() (*lockd.Lock, lockd.UnfinishedWork) {
+func (vw *valueWriter) writeLock(h *handle) (*lockd.Lock, lockd.UnfinishedWork) {
 	if h.work != nil && h.work.borrowed != nil {
 		return &h.work.borrowed.lender.lock, lockd.BorrowedWrites
 	}
@@ -42,10 +42,10 @@ func (h *handle) writeLock() (*lockd.Lock, lockd.UnfinishedWork) {
 
 // startMark marks the value invalid without blocking. Later requests for the file wait for the
 // mark, and so does the next holder. The result is closed when that wait is over.
-func (h *handle) startMark(lock *lockd.Lock) <-chan struct{} {
+func (vw *valueWriter) startMark(h *handle, lock *lockd.Lock) <-chan struct{} {
 	marked := make(chan struct{})
-	done := h.fs.hostMounts.pendingOps.Start(h.ino)
-	h.fs.host.StartInvalidation(lock, func() {
+	done := vw.hostMounts.pendingOps.Start(h.ino)
+	vw.host.StartInvalidation(lock, func() {
 		done()
 		close(marked)
 	})
@@ -61,22 +61,24 @@ func awaitMark(c *lockd.Call, marked <-chan struct{}) {
 }
 
 // markValueInvalid marks the value invalid, provided that h holds or borrows a write lock.
-func (h *handle) markValueInvalid(c *lockd.Call) { awaitMark(c, h.startMarkUnderLock()) }
+func (vw *valueWriter) markValueInvalid(c *lockd.Call, h *handle) {
+	awaitMark(c, vw.startMarkUnderLock(h))
+}
 
 // startMarkUnderLock is like startMark, but returns nil unless h holds or borrows a write lock.
-func (h *handle) startMarkUnderLock() <-chan struct{} {
+func (vw *valueWriter) startMarkUnderLock(h *handle) <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.hasWriteLock() {
 		return nil
 	}
-	lock, _ := h.writeLock()
-	return h.startMark(lock)
+	lock, _ := vw.writeLock(h)
+	return vw.startMark(h, lock)
 }
 
 // awaitMarkOfExit is like awaitMark, but waits only for a process's first few marks.
-func (f *FS) awaitMarkOfExit(c *lockd.Call, marked <-chan struct{}) {
-	if marked != nil && f.markCounts.add(process.Tgid(c.PID)) <= maxAwaitedMarks {
+func (vw *valueWriter) awaitMarkOfExit(c *lockd.Call, marked <-chan struct{}) {
+	if marked != nil && vw.markCounts.add(process.Tgid(c.PID)) <= maxAwaitedMarks {
 		awaitMark(c, marked)
 	}
 }

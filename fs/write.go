@@ -11,6 +11,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
+// valueWriter writes values. It keeps a handle's writes in a buffer, decides which close commits
+// them, and marks the value invalid if they are left unfinished. It owns each handle's writeState.
+type valueWriter struct {
+	*core
+	emptyFiles  *emptyFiles
+	ephemeral   *ephemeralFiles
+	rangeOwners *rangeOwners
+	sizes       *kernelSizes
+	unlinked    *unlinkedFiles
+
+	markCounts markCounts
+}
+
 // Write writes to the handle's write buffer, which is committed later (see commit.go). In the posix
 // mount view, each write is committed immediately.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
@@ -39,33 +52,32 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
 		return h.writePages(cancel, in, data)
 	}
-	return h.checkAndWrite(cancel, in, data)
+	return f.writer.checkAndWrite(h, cancel, in, data)
 }
 
-func (h *handle) checkAndWrite(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	f := h.fs
+func (vw *valueWriter) checkAndWrite(h *handle, cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	if errno := h.checkWrite(writeOwner(in)); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
-	if errno := h.checkRingWrite(in, len(data)); errno != 0 {
-		return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
+	if errno := vw.checkRingWrite(h, in, len(data)); errno != 0 {
+		return 0, vw.refuseWrite(h, writebuffer.Writer{Owner: writeOwner(in)}, errno)
 	}
-	if errno := h.checkEphemeralOutput(); errno != 0 {
-		return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
+	if errno := vw.checkEphemeralOutput(h); errno != 0 {
+		return 0, vw.refuseWrite(h, writebuffer.Writer{Owner: writeOwner(in)}, errno)
 	}
 	if in.Uid != 0 {
-		if errno := f.dropSetIDBits(f.call(&in.InHeader, nil), h.ino); errno != 0 {
-			return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
+		if errno := vw.dropSetIDBits(vw.call(&in.InHeader, nil), h.ino); errno != 0 {
+			return 0, vw.refuseWrite(h, writebuffer.Writer{Owner: writeOwner(in)}, errno)
 		}
 	}
-	return h.write(cancel, in, data)
+	return vw.write(h, cancel, in, data)
 }
 
-func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+func (vw *valueWriter) write(h *handle, cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	off := in.Offset
 	atEnd := in.Flags&syscall.O_APPEND != 0
-	limit := h.writeLimit()
-	if h.fs.rules.writesPartly {
+	limit := vw.writeLimit(h)
+	if vw.rules.writesPartly {
 		if atEnd { // as in dlmfs_file_open: a value block cannot be appended to
 			off = 0
 			atEnd = false
@@ -75,22 +87,22 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		}
 		data = data[:min(len(data), limit.Size-int(off))]
 	}
-	if h.fs.rules.isWriteThrough {
-		return h.writeUnbuffered(h.fs.call(&in.InHeader, cancel), writeOwner(in), writtenBytes{off, atEnd, data}, limit)
+	if vw.rules.isWriteThrough {
+		return vw.writeUnbuffered(vw.call(&in.InHeader, cancel), h, writeOwner(in), writtenBytes{off, atEnd, data}, limit)
 	}
 
 	writer := writebuffer.Writer{Owner: writeOwner(in), IsMapping: in.WriteFlags&fuse.WRITE_LOCKOWNER == 0}
-	if errno := h.proveQuorumForWrite(cancel, in); errno != 0 {
-		return 0, h.refuseWrite(writer, errno)
+	if errno := vw.proveQuorumForWrite(h, cancel, in); errno != 0 {
+		return 0, vw.refuseWrite(h, writer, errno)
 	}
-	st := h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
+	st := vw.editBuffer(h, &in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
 		switch {
 		case atEnd:
 			return buffer.Append(e, data)
 		case off == 0 && h.flags&writesReplace != 0:
-			h.fs.sizes.refreshSize(h)
+			vw.sizes.refreshSize(h)
 			return buffer.Rewrite(e, data)
-		case off == 0 && h.fs.rules.truncate == ignoreTruncate:
+		case off == 0 && vw.rules.truncate == ignoreTruncate:
 			buffer.Restart() // this view has no other way to start a new value
 		}
 		return buffer.Write(e, data, off)
@@ -104,8 +116,8 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 // bufferChange reports a write or an ftruncate(2) to a write buffer. It runs with handle.mu held.
 type bufferChange func(*writebuffer.Buffer, writebuffer.Edit) syscall.Errno
 
-func (h *handle) editBuffer(in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer, change bufferChange) fuse.Status {
-	if st := h.lockToWrite(in, cancel, writer); st != fuse.OK {
+func (vw *valueWriter) editBuffer(h *handle, in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer, change bufferChange) fuse.Status {
+	if st := vw.lockToWrite(h, in, cancel, writer); st != fuse.OK {
 		return st
 	}
 	defer h.mu.Unlock()
@@ -116,15 +128,15 @@ func (h *handle) editBuffer(in *fuse.InHeader, cancel <-chan struct{}, writer wr
 
 	uid := in.Uid
 	admit := func(length int) syscall.Errno {
-		if err := h.fs.host.CheckSpace(uid, n, length); err != nil {
+		if err := vw.host.CheckSpace(uid, n, length); err != nil {
 			return commitErrno(err) // fail early, because shells ignore errors from close
 		}
-		return h.chargeWork()
+		return vw.chargeBuffers(h)
 	}
-	h.noteRedirectedWrite(in.Pid)
-	edit := writebuffer.Edit{Writer: writer, Current: versionOf(n), Limit: h.writeLimit(), Admit: admit}
+	vw.noteRedirectedWrite(h, in.Pid)
+	edit := writebuffer.Edit{Writer: writer, Current: versionOf(n), Limit: vw.writeLimit(h), Admit: admit}
 	errno := change(&h.ensureWork().writeBuffer, edit)
-	h.settleBuffer()
+	vw.settleBuffer(h)
 	if errno == 0 && !h.hasWriteLock() {
 		return fuse.EIO // the lock was lost before the host knew of this write, so no mark covers it
 	}
@@ -132,14 +144,14 @@ func (h *handle) editBuffer(in *fuse.InHeader, cancel <-chan struct{}, writer wr
 }
 
 // refuseWrite reports to the write buffer that a write has failed before it got there.
-func (h *handle) refuseWrite(writer writebuffer.Writer, errno syscall.Errno) fuse.Status {
-	if h.fs.rules.isWriteThrough {
+func (vw *valueWriter) refuseWrite(h *handle, writer writebuffer.Writer, errno syscall.Errno) fuse.Status {
+	if vw.rules.isWriteThrough {
 		return fuse.Status(errno)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	errno = h.ensureWork().writeBuffer.Refuse(writer, errno)
-	h.settleBuffer()
+	vw.settleBuffer(h)
 	return fuse.Status(errno)
 }
 
@@ -160,7 +172,7 @@ type writtenBytes struct {
 
 // writeUnbuffered commits a single write, bypassing the write buffer. The write is applied on top
 // of whatever value the file has at the time of the commit.
-func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, limit writebuffer.Limit) (uint32, fuse.Status) {
+func (vw *valueWriter) writeUnbuffered(c *lockd.Call, h *handle, owner uint64, w writtenBytes, limit writebuffer.Limit) (uint32, fuse.Status) {
 	commit := &statepb.Commit{}
 	switch {
 	case w.atEnd:
@@ -171,11 +183,11 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 		commit.Change = &statepb.Commit_Write{Write: &statepb.Write{Offset: w.off, Bytes: w.data}}
 	}
 
-	if err := h.commitUnbuffered(c, owner, commit); err != nil {
+	if err := vw.commitUnbuffered(c, h, owner, commit); err != nil {
 		return 0, status(err, treeCall)
 	}
 	if n := h.currentNode(); w.atEnd && n != nil && uint64(len(n.Value)) != w.off+uint64(len(w.data)) {
-		h.fs.sizes.refreshSize(h) // the append did not land where the kernel expected
+		vw.sizes.refreshSize(h) // the append did not land where the kernel expected
 	}
 	return uint32(len(w.data)), fuse.OK
 }
@@ -183,7 +195,7 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 // lockToWrite acquires mu for a buffered write, and returns with mu held only on success. It first
 // waits for any commit in progress. The handle's lock may be converted during that wait, so
 // lockToWrite then calls checkWrite to confirm that the write is still allowed.
-func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer) fuse.Status {
+func (vw *valueWriter) lockToWrite(h *handle, in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer) fuse.Status {
 	for {
 		h.mu.Lock()
 		committing := h.writes().commitDone()
@@ -195,10 +207,10 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, writer w
 		}
 		h.mu.Unlock()
 
-		if errno := h.fs.checkWriteMayWait(in.Uid); errno != 0 {
-			return h.refuseWrite(writer, errno)
+		if errno := vw.checkWriteMayWait(in.Uid); errno != 0 {
+			return vw.refuseWrite(h, writer, errno)
 		}
-		if st := h.fs.await(in, cancel, committing); st != fuse.OK {
+		if st := vw.await(in, cancel, committing); st != fuse.OK {
 			return st
 		}
 		if errno := h.checkWrite(writer.Owner); errno != 0 {
@@ -212,18 +224,18 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	if scratch := h.fs.scratchFiles.of(h); scratch != nil {
 		return scratch.resize(cancel, in)
 	}
-	return h.resizeBuffer(cancel, in)
+	return h.fs.writer.resizeBuffer(h, cancel, in)
 }
 
-func (h *handle) resizeBuffer(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
+func (vw *valueWriter) resizeBuffer(h *handle, cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
 	}
-	h.endWriteRun(in)
+	vw.endWriteRun(h, in)
 	writer := writebuffer.Writer{Owner: resizeOwner(in), IsMapping: in.Valid&fuse.FATTR_LOCKOWNER == 0}
-	return h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
+	return vw.editBuffer(h, &in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
 		if in.Size > uint64(len(e.Current.Value)) {
-			h.fs.sizes.pin(h)
+			vw.sizes.pin(h)
 		}
 		return buffer.Resize(e, in.Size)
 	})
@@ -238,10 +250,10 @@ func resizeOwner(in *fuse.SetAttrIn) uint64 {
 }
 
 // resizeUnbuffered handles ftruncate(2) in a write-through mount view.
-func (h *handle) resizeUnbuffered(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
-	h.endWriteRun(in)
+func (vw *valueWriter) resizeUnbuffered(c *lockd.Call, h *handle, in *fuse.SetAttrIn) fuse.Status {
+	vw.endWriteRun(h, in)
 	owner := resizeOwner(in)
-	return status(h.commitUnbuffered(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), treeCall)
+	return status(vw.commitUnbuffered(c, h, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), treeCall)
 }
 
 // Fallocate is not supported. posix_fallocate(3) falls back to writing zeros.
