@@ -241,17 +241,17 @@ func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock b
 	}
 
 	h.setPermissions(c, n, o.kernelChecked)
-	if err := h.checkRequest(o.mode, o.flags); err != nil {
+	if err := h.fs.locks.checkRequest(h, o.mode, o.flags); err != nil {
 		return err
 	}
-	if err := h.requestAsync(c, o.lockRequest(isTryLock)); err != nil {
+	if err := h.fs.locks.requestAsync(c, h, o.lockRequest(isTryLock)); err != nil {
 		return err
 	}
 	if h.hasMissedFile() {
 		return state.NotFound
 	}
 	if o.grace != 0 {
-		return h.setGrace(o.grace)
+		return h.fs.locks.setGrace(h, o.grace)
 	}
 	return nil
 }

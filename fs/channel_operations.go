@@ -27,9 +27,9 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 	case r.Verb == requestline.Convert && h.lock.Mode() == queue.None && !h.isLost(0):
 		errno = h.fs.notices.notGrantedErrno(h)
 	case r.Verb == requestline.Convert:
-		errno = h.changeByAlias(c, aliasNode{Alias: r.Alias})
+		errno = h.fs.locks.changeByAlias(c, h, aliasNode{Alias: r.Alias})
 	case r.Verb == requestline.Cancel:
-		errno = h.changeByAlias(c, aliasNode{Alias: alias.Alias{Kind: alias.Cancel}})
+		errno = h.fs.locks.changeByAlias(c, h, aliasNode{Alias: alias.Alias{Kind: alias.Cancel}})
 	case r.Verb == requestline.Get:
 		errno = ch.getValue(c, h, r)
 	case !l.isWritable:

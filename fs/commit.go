@@ -172,7 +172,7 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if errno == 0 && h.isLost(0) {
 		errno = syscall.EIO
 	}
-	h.noteSync(process.Tgid(in.Pid))
+	f.reader.noteSync(h, process.Tgid(in.Pid))
 	return fuse.Status(cmp.Or(errno, f.writer.unreportedFailure(h)))
 }
 

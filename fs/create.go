@@ -134,18 +134,18 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout t
 	case f.isLockName(t.name): // only a channel names a directory's lock file this way
 		return dir.Ino, false, 0
 	}
-	if errno := f.checkMisnamedFile(c, a); errno != 0 {
+	if errno := f.nameRules.checkMisnamedFile(c, a); errno != 0 {
 		return 0, false, errno
 	}
 
 	if n := f.findTarget(&in.InHeader, t); n != nil {
 		shouldReserve := v.MayBeEphemeral(n) && f.host.ShouldReserveKey(t.dir, t.name)
 		needsMake := shouldReserve || (a.keepsFileIn(dir) && n.IsKeyFile())
-		if !needsMake || f.checkCreation(c, dir, t.name) != 0 {
+		if !needsMake || f.nameRules.checkCreation(c, dir, t.name) != 0 {
 			return n.Ino, false, 0
 		}
 	}
-	if errno := f.checkCreation(c, dir, t.name); errno != 0 {
+	if errno := f.nameRules.checkCreation(c, dir, t.name); errno != 0 {
 		return 0, false, errno
 	}
 
@@ -165,13 +165,13 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout t
 		f.emptyFiles.noteCreation(res.Ino)
 	}
 
-	if errno := f.checkMisnamedFile(c, a); errno != 0 { // it may have been created meanwhile
+	if errno := f.nameRules.checkMisnamedFile(c, a); errno != 0 { // it may have been created meanwhile
 		f.ephemeral.deleteIfUnlocked(res.Ino)
 		return 0, false, errno
 	}
 
 	if n := f.node(res.Ino); f.rules.hasDomains && n != nil {
-		if err != nil && !f.mayOpenExisting(&in.InHeader, n) {
+		if err != nil && !f.nameRules.mayOpenExisting(&in.InHeader, n) {
 			return 0, false, syscall.EACCES
 		}
 		f.hostMounts.dlmfsNames.Acquire(c, n.Ino, true)
@@ -196,26 +196,26 @@ func creationTimeout(wait time.Duration, isBlocking bool) time.Duration {
 
 // checkCreation returns the error that creating the file with MKNOD would produce, including the
 // checks that the kernel would have made first.
-func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.Errno {
+func (nr *nameRules) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.Errno {
 	locks := 1
-	if f.rules.hasDomains {
+	if nr.rules.hasDomains {
 		locks++ // in the dlmfs view, the name needs a lock too
 	}
-	if errno := cmp.Or(f.checkName(dir.Ino, name), f.rules.checkNewName(name, false, dir.Ino == rootIno)); errno != 0 {
+	if errno := cmp.Or(nr.checkName(dir.Ino, name), nr.rules.checkNewName(name, false, dir.Ino == rootIno)); errno != 0 {
 		return errno
 	}
-	if errno := f.checkKeyName(dir.Ino, name); errno != 0 {
+	if errno := nr.checkKeyName(dir.Ino, name); errno != 0 {
 		return errno
 	}
 	switch {
-	case f.options.Restrictions.ReadOnly:
+	case nr.options.Restrictions.ReadOnly:
 		return syscall.EROFS
-	case !f.permissions.MayMakeFilesIn(c, dir):
+	case !nr.permissions.MayMakeFilesIn(c, dir):
 		return syscall.EACCES
-	case !f.host.HasCapacityForLocks(c.UID, locks):
+	case !nr.host.HasCapacityForLocks(c.UID, locks):
 		return syscall.ENOLCK
 	}
-	return errno(f.host.Memory().Check(c.UID, fileBytes), lockCall)
+	return errno(nr.host.Memory().Check(c.UID, fileBytes), lockCall)
 }
 
 // newFilePerm returns the mode of a file that the given thread creates through an alias. Anyone who

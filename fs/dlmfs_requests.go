@@ -94,7 +94,7 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 			}
 		}
 
-		if !dir && !f.mayOpenExisting(h, n) {
+		if !dir && !f.nameRules.mayOpenExisting(h, n) {
 			return fuse.EACCES
 		}
 		if f.hostMounts.dlmfsNames.Acquire(f.call(h, nil), n.Ino, true) {

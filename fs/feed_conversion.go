@@ -45,47 +45,47 @@ func (f *FS) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fu
 	if st := f.replyVirtual(in, &virtualfile.Text{}, out); st != fuse.OK {
 		return st
 	}
-	errno = h.changeByAlias(c, a)
+	errno = f.locks.changeByAlias(c, h, a)
 	if errno != 0 {
 		f.handles.remove(out.Fh)
 	}
 	return fuse.Status(errno)
 }
 
-func (h *handle) changeByAlias(c *lockd.Call, a aliasNode) syscall.Errno {
+func (fl *fileLocks) changeByAlias(c *lockd.Call, h *handle, a aliasNode) syscall.Errno {
 	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
 
 	if a.Kind == alias.Convert {
-		return h.startFeedConversion(c, a)
+		return fl.startFeedConversion(c, h, a)
 	}
-	if h.fs.notices.latestFeedConversion(h).isWaiting && h.fs.host.Cancel(&h.lock) {
+	if fl.notices.latestFeedConversion(h).isWaiting && fl.host.Cancel(&h.lock) {
 		h.Notice(notice.Notice{Kind: notice.Failed, Mode: h.lock.Mode(), Err: syscall.ECANCELED})
 	}
 	return 0
 }
 
 // startFeedConversion is the counterpart of ioctlConvert. The caller must hold h.lockTurnstile.
-func (h *handle) startFeedConversion(c *lockd.Call, a aliasNode) syscall.Errno {
-	previous := h.fs.notices.latestFeedConversion(h)
+func (fl *fileLocks) startFeedConversion(c *lockd.Call, h *handle, a aliasNode) syscall.Errno {
+	previous := fl.notices.latestFeedConversion(h)
 	if previous.isWaiting && !h.isLost(0) {
 		return syscall.EBUSY
 	}
 
 	r := a.openRequest().lockRequest(false)
 	r.Opens = false
-	h.fs.writer.endLostLoan(h)
-	h.fs.notices.dropBlocking(h) // those from before the previous conversion
-	h.fs.notices.setFeedConversion(h, feedConversion{id: a.Conversion, isWaiting: true})
-	err := h.convert(c, r, true)
+	fl.writer.endLostLoan(h)
+	fl.notices.dropBlocking(h) // those from before the previous conversion
+	fl.notices.setFeedConversion(h, feedConversion{id: a.Conversion, isWaiting: true})
+	err := fl.convert(c, h, r, true)
 	if err == nil {
-		h.fs.writer.setInvalidatesAtClose(h, a.Flags&ioc.IvClose != 0)
+		fl.writer.setInvalidatesAtClose(h, a.Flags&ioc.IvClose != 0)
 		return 0
 	}
 
-	h.fs.notices.setFeedConversion(h, previous)
+	fl.notices.setFeedConversion(h, previous)
 	if failed, isCommitFailure := errors.AsType[commitFailure](err); isCommitFailure {
 		return failed.errno
 	}

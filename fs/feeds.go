@@ -64,11 +64,11 @@ func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, 
 
 // requestWithFeed requests a lock whose outcome is reported by a feed. Not even a try-lock waits for
 // its outcome, which takes a second if the holder's host is silent.
-func (h *handle) requestWithFeed(c *lockd.Call, r lockd.Request, o openRequest) syscall.Errno {
-	if h.fs.notices.joinFeed(h, o.feedID, o.tag, o.reportsBlocking) == nil {
+func (fl *fileLocks) requestWithFeed(c *lockd.Call, h *handle, r lockd.Request, o openRequest) syscall.Errno {
+	if fl.notices.joinFeed(h, o.feedID, o.tag, o.reportsBlocking) == nil {
 		return syscall.ENXIO
 	}
-	return errno(h.requestAsync(c, r), lockCall)
+	return errno(fl.requestAsync(c, h, r), lockCall)
 }
 
 func (m *core) findFeed(uid uint32, id uint64) *feed.Feed {

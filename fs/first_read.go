@@ -33,17 +33,17 @@ import (
 // exactly at the size of another version fails with ESTALE.
 
 // trackUnreadFile is called before the reply to an OPEN.
-func (h *handle) trackUnreadFile(openFlags uint32) {
-	if !h.isUnreadWithoutLock() {
+func (vr *valueReader) trackUnreadFile(h *handle, openFlags uint32) {
+	if !vr.isUnreadWithoutLock(h) {
 		return
 	}
 	n := h.currentNode()
 	if n == nil {
 		return
 	}
-	h.fs.unreadFiles.add(h, readcursor.FingerprintOf(n.Value), openFlags&syscall.O_NONBLOCK != 0)
-	h.importSizedVersion()
-	h.fs.kernel.DropSize(h.nodeID())
+	vr.unreadFiles.add(h, readcursor.FingerprintOf(n.Value), openFlags&syscall.O_NONBLOCK != 0)
+	vr.importSizedVersion(h)
+	vr.kernel.DropSize(h.nodeID())
 }
 
 // noteChangeDuringOpen records whether the value has changed since an OPEN began. The kernel may
@@ -57,46 +57,44 @@ func (t *unreadFiles) noteChangeDuringOpen(h *handle, before *state.View) {
 
 // exportSizedVersion puts the cursor of an unread descriptor on the version whose size its reader
 // has, so that a reload hands it over.
-func (h *handle) exportSizedVersion() {
-	if !h.fs.unreadFiles.has(h.ino) || !h.isUnreadWithoutLock() {
+func (vr *valueReader) exportSizedVersion(h *handle) {
+	if !vr.unreadFiles.has(h.ino) || !vr.isUnreadWithoutLock(h) {
 		return
 	}
-	known := h.fs.unreadFiles.sizesOf(h)
+	known := vr.unreadFiles.sizesOf(h)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endVersion()
 	if known.version != nil && !known.isOutdated {
-		_ = h.setCursor(readcursor.Sized(known.version)) // the user has paid for it already
+		_ = vr.setCursor(h, readcursor.Sized(known.version)) // the user has paid for it already
 	}
 }
 
 // importSizedVersion does nothing unless a reload has brought the result of exportSizedVersion.
-func (h *handle) importSizedVersion() {
+func (vr *valueReader) importSizedVersion(h *handle) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work == nil || h.work.cursor.Version() == nil {
 		return
 	}
-	t := &h.fs.unreadFiles
-	request := sizeRequest{ino: h.ino, uid: h.lock.OpenerUID, ledger: h.fs.host.Memory(), seeker: h, began: t.now()}
-	t.noteSize(&request, h.work.cursor.Version())
+	vr.unreadFiles.restoreSize(h, h.work.cursor.Version())
 }
 
 // isUnreadWithoutLock reports whether the handle's next read is one that this file is about.
-func (h *handle) isUnreadWithoutLock() bool {
-	if h.fs.mountView != ViewLock || h.lock.Mode() != queue.None || nodeid.IsAlias(h.nodeID()) {
+func (vr *valueReader) isUnreadWithoutLock(h *handle) bool {
+	if vr.mountView != ViewLock || h.lock.Mode() != queue.None || nodeid.IsAlias(h.nodeID()) {
 		return false
 	}
 	h.mu.Lock()
 	isUnread := h.work == nil || h.work.readAt == 0
 	isPlain := !h.ownMode && h.flags&openedSync == 0
 	h.mu.Unlock()
-	return isUnread && isPlain && !h.isLeaseProbe()
+	return isUnread && isPlain && !vr.isLeaseProbe(h)
 }
 
 // isLeaseProbe reports whether the handle is for the .lock of a directory without a value. Packages
 // read that file to learn whether the host has a lease, and need the answer most during an outage.
-func (h *handle) isLeaseProbe() bool {
+func (vr *valueReader) isLeaseProbe(h *handle) bool {
 	if !nodeid.IsLockFile(h.nodeID()) {
 		return false
 	}
@@ -234,14 +232,13 @@ func (f *FS) describeOneVersion(in *fuse.GetAttrIn, out *fuse.AttrOut) (*state.N
 
 // prepareFirstRead is called for the first READ of a descriptor without a lock. It changes nothing
 // until the host has caught up, so it may be repeated.
-func (h *handle) prepareFirstRead(cancel <-chan struct{}, in *fuse.ReadIn) fuse.Status {
-	f := h.fs
-	if f.options.Linearizable || (f.unreadFiles.catchesUpAfterOpen() && f.unreadFiles.needsCatchUp(h)) {
-		c := f.call(&in.InHeader, cancel)
+func (vr *valueReader) prepareFirstRead(h *handle, cancel <-chan struct{}, in *fuse.ReadIn) fuse.Status {
+	if vr.options.Linearizable || (vr.unreadFiles.catchesUpAfterOpen() && vr.unreadFiles.needsCatchUp(h)) {
+		c := vr.call(&in.InHeader, cancel)
 		if isPageRead(in) {
 			c.Idle = nil // a reload cannot replay it
 		}
-		if st := f.unreadFiles.catchUp(c); st != fuse.OK {
+		if st := vr.unreadFiles.catchUp(c); st != fuse.OK {
 			return st
 		}
 	}
@@ -252,17 +249,17 @@ func (h *handle) prepareFirstRead(cancel <-chan struct{}, in *fuse.ReadIn) fuse.
 	if r.readAt != 0 { // another thread's read has come first
 		return fuse.OK
 	}
-	r.readAt = f.host.Now()
-	known := f.unreadFiles.sizesOf(h)
-	f.unreadFiles.remove(h)
+	r.readAt = vr.host.Now()
+	known := vr.unreadFiles.sizesOf(h)
+	vr.unreadFiles.remove(h)
 	h.endVersion()
 	if known.isReliedOnBy(in) {
-		_ = h.setCursor(readcursor.Sized(known.version)) // without the memory, checkSizedRead takes over
+		_ = vr.setCursor(h, readcursor.Sized(known.version)) // without the memory, checkSizedRead takes over
 	}
 	if in.Size == 1 && !known.isStatted { // a shell's `read` asks for one byte at a time, whatever the size
 		return fuse.OK
 	}
-	return h.checkSizedRead(in, known.described)
+	return vr.checkSizedRead(h, in, known.described)
 }
 
 // isReliedOnBy reports whether a first READ must get k.version. A buffered reader does not show that
@@ -277,7 +274,7 @@ func (k knownSizes) isReliedOnBy(in *fuse.ReadIn) bool {
 
 // checkSizedRead fails a first READ that ends exactly at the size of one of the given versions, if it
 // would get only a part of another one. The caller must hold mu.
-func (h *handle) checkSizedRead(in *fuse.ReadIn, described []readcursor.Fingerprint) fuse.Status {
+func (vr *valueReader) checkSizedRead(h *handle, in *fuse.ReadIn, described []readcursor.Fingerprint) fuse.Status {
 	version := h.work.cursor.Version()
 	if n := h.currentNode(); version == nil && n != nil {
 		version = n.Value

@@ -14,7 +14,7 @@ import (
 
 // GetLk handles fcntl(2) F_GETLK.
 func (f *FS) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
-	return f.testRange(cancel, in, out)
+	return f.rangeLocks.testRange(cancel, in, out)
 }
 
 // SetLk handles flock(2) with LOCK_NB, and fcntl(2) F_SETLK.
@@ -44,10 +44,10 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 		}
 	}
 	if in.LkFlags&fuse.LK_FLOCK == 0 {
-		return h.setRange(cancel, in, wait)
+		return f.rangeLocks.setRange(h, cancel, in, wait)
 	}
 
-	st := h.flock(cancel, in, wait)
+	st := f.locks.flock(h, cancel, in, wait)
 	if st == fuse.OK && in.Lk.Typ != syscall.F_UNLCK {
 		// The lease may expire while we wait for the kernel, so check the lock afterwards.
 		f.freshness.awaitKernel(&in.InHeader, cancel)
@@ -69,13 +69,13 @@ var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 // queue. After the signal handler returns, the kernel restarts the call as a new request.
 const flockRestartWindow = 50 * time.Millisecond
 
-func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
+func (fl *fileLocks) flock(h *handle, cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
 	modes, ok := flockModes[in.Lk.Typ]
 	if !ok {
 		return fuse.EINVAL
 	}
 
-	c := h.fs.call(&in.InHeader, cancel)
+	c := fl.call(&in.InHeader, cancel)
 	for {
 		busy := h.lockTurnstile.TryEnter()
 		if busy == nil {
@@ -93,36 +93,36 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	}
 	defer h.lockTurnstile.Leave()
 
-	h.fs.writer.endLostLoan(h)
+	fl.writer.endLostLoan(h)
 	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: flockRestartWindow}
 	if !wait {
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
 	}
 	if h.hasOwnMode() {
 		r.Mode = modes.convert
-		err := h.flockOwnMode(c, r)
+		err := fl.flockOwnMode(c, h, r)
 		if err == nil && in.Lk.Typ == syscall.F_UNLCK {
-			err = h.fs.host.EndPersistence(c, &h.lock)
+			err = fl.host.EndPersistence(c, &h.lock)
 		}
 		return status(err, flockCall)
 	}
-	return status(h.flockPlain(c, r), flockCall)
+	return status(fl.flockPlain(c, h, r), flockCall)
 }
 
 // checkFlock returns an error if the handle lacks permission to take a new lock with flock(2). In
 // the `posix` view, any descriptor of a file may take a shared or exclusive lock, as on other file
 // systems.
-func (h *handle) checkFlock(mode queue.Mode) error {
-	isPosixFile := h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID())
-	if isPosixFile && h.mayLockAsReader(mode) && !h.fs.ephemeral.wouldDeleteReadOnly(h) {
+func (fl *fileLocks) checkFlock(h *handle, mode queue.Mode) error {
+	isPosixFile := fl.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID())
+	if isPosixFile && h.mayLockAsReader(mode) && !fl.ephemeral.wouldDeleteReadOnly(h) {
 		return nil
 	}
-	return h.checkRequest(mode, 0)
+	return fl.checkRequest(h, mode, 0)
 }
 
 // flockPlain implements the standard flock(2) semantics. Changing from shared to exclusive releases
 // the old lock before requesting the new one. The opposite change lets no waiting writer in.
-func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
+func (fl *fileLocks) flockPlain(c *lockd.Call, h *handle, r lockd.Request) error {
 	// Writes made through a memory mapping must be committed while the write lock is still held. If
 	// that commit fails, lost records the error.
 	//
@@ -132,37 +132,37 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	isEndingWrites := h.lock.Mode().Writes() && !r.Mode.Writes()
 	isEndingLoss := r.Mode == queue.None && h.lock.Err() != nil // read last, so that no loss slips between
 	if isEndingWrites || isEndingLoss {
-		lost = h.flushMappedWrites(c)
+		lost = fl.mappings.flushMappedWrites(c, h)
 	}
 	if r.Mode == queue.None {
-		h.fs.writer.lentLoan(h).endAndAwaitCommit(c)
+		fl.writer.lentLoan(h).endAndAwaitCommit(c)
 		h.releaseLock()
 	}
 	if r.Mode == queue.None || lost != nil {
 		return lost
 	}
 
-	if err := h.checkFlock(r.Mode); err != nil {
+	if err := fl.checkFlock(h, r.Mode); err != nil {
 		return err
 	}
 	switch held := h.lock.Mode(); {
-	case h.fs.host.CheckLock(&h.lock) != nil:
+	case fl.host.CheckLock(&h.lock) != nil:
 		return lockd.ErrLost // until LOCK_UN, so that the program notices the loss
 	case held == r.Mode:
 		return nil
 	case held.Covers(r.Mode):
-		h.fs.writer.lentLoan(h).endAndAwaitCommit(c)
-		err := h.fs.host.Convert(c, &h.lock, r)
+		fl.writer.lentLoan(h).endAndAwaitCommit(c)
+		err := fl.host.Convert(c, &h.lock, r)
 		h.noteGrant()
-		h.fs.notices.dropBlocking(h)
+		fl.notices.dropBlocking(h)
 		return err
 	case held != queue.None:
-		h.fs.writer.lentLoan(h).endAndAwaitCommit(c)
-		h.fs.host.Release(&h.lock)
-		h.fs.notices.dropBlocking(h)
+		fl.writer.lentLoan(h).endAndAwaitCommit(c)
+		fl.host.Release(&h.lock)
+		fl.notices.dropBlocking(h)
 	}
 
-	err := h.fs.requestLock(c, &h.lock, r)
+	err := fl.requestLock(c, &h.lock, r)
 	h.noteGrant()
 	return err
 }

@@ -22,17 +22,17 @@ import (
 
 // isLockedByPlainOpen reports whether an open of the node for writing takes a lock that the program
 // has not asked for.
-func (f *FS) isLockedByPlainOpen(node uint64) bool {
-	return f.mountView == ViewLock && !nodeid.IsAlias(node)
+func (fl *fileLocks) isLockedByPlainOpen(node uint64) bool {
+	return fl.mountView == ViewLock && !nodeid.IsAlias(node)
 }
 
 // refuseLateTryLock returns lockd.ErrBusy for the first exclusive try-lock after a late grant. The
 // caller must hold h.lockTurnstile.
-func (h *handle) refuseLateTryLock(c *lockd.Call) error {
-	if !h.fs.host.RefuseLateGrant(&h.lock) {
+func (fl *fileLocks) refuseLateTryLock(c *lockd.Call, h *handle) error {
+	if !fl.host.RefuseLateGrant(&h.lock) {
 		return nil
 	}
-	if err := h.convert(c, lockd.Request{Ino: h.ino, Mode: queue.NL}, false); err != nil {
+	if err := fl.convert(c, h, lockd.Request{Ino: h.ino, Mode: queue.NL}, false); err != nil {
 		return err
 	}
 	return lockd.ErrBusy
@@ -40,41 +40,41 @@ func (h *handle) refuseLateTryLock(c *lockd.Call) error {
 
 // flockOwnMode handles flock(2) on a handle that already has a lock, by converting that lock. The
 // caller must hold h.lockTurnstile.
-func (h *handle) flockOwnMode(c *lockd.Call, r lockd.Request) error {
-	h.warnOfFlockAfterWrite()
-	if !h.fs.host.LateGrantOf(&h.lock).IsLate {
-		return h.convert(c, r, false)
+func (fl *fileLocks) flockOwnMode(c *lockd.Call, h *handle, r lockd.Request) error {
+	fl.warnOfFlockAfterWrite(h)
+	if !fl.host.LateGrantOf(&h.lock).IsLate {
+		return fl.convert(c, h, r, false)
 	}
 
 	isTryLock := r.Flags&queue.NoQueue != 0
 	if isTryLock && r.Mode == queue.EX {
-		if err := h.refuseLateTryLock(c); err != nil {
+		if err := fl.refuseLateTryLock(c, h); err != nil {
 			return err
 		}
 	}
-	err := h.convert(c, r, false)
+	err := fl.convert(c, h, r, false)
 	if err == nil {
-		h.fs.host.AcceptLateGrant(&h.lock)
+		fl.host.AcceptLateGrant(&h.lock)
 	}
 	return err
 }
 
 // warnOfFlockAfterWrite logs a warning, once per mount, if a program calls flock(2) on a file that
 // it has already locked by opening it for writing. Such a program does not expect its open to wait.
-func (h *handle) warnOfFlockAfterWrite() {
-	isLockedForWriting := h.lock.Mode() == queue.PW && h.fs.isLockedByPlainOpen(h.nodeID())
-	if isLockedForWriting && !h.fs.hasWarnedOfFlock.Swap(true) {
-		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
+func (fl *fileLocks) warnOfFlockAfterWrite(h *handle) {
+	isLockedForWriting := h.lock.Mode() == queue.PW && fl.isLockedByPlainOpen(h.nodeID())
+	if isLockedForWriting && !fl.hasWarnedOfFlock.Swap(true) {
+		fl.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
 			"open waits for the lock, so -n fails only afterward, and -w has no effect; to wait less, use a mount with the posix view, or lockfs run",
-			"path", h.fs.host.View().Path(h.ino))
+			"path", fl.host.View().Path(h.ino))
 	}
 }
 
 // prepareRangeAfterOpen precedes a request for a byte range. A try-lock of the whole file, as by
 // lockf(3), is refused like flock(2). A later request first takes back the lock that the refusal
 // gave up, because the descriptor could not write without it.
-func (h *handle) prepareRangeAfterOpen(c *lockd.Call, in *fuse.LkIn, wait bool) error {
-	if !h.fs.host.LateGrantOf(&h.lock).IsLate {
+func (fl *fileLocks) prepareRangeAfterOpen(c *lockd.Call, h *handle, in *fuse.LkIn, wait bool) error {
+	if !fl.host.LateGrantOf(&h.lock).IsLate {
 		return nil
 	}
 	if errno := h.lockTurnstile.Enter(c, !wait); errno != 0 {
@@ -84,19 +84,19 @@ func (h *handle) prepareRangeAfterOpen(c *lockd.Call, in *fuse.LkIn, wait bool) 
 
 	isWholeFile := in.Lk.Start == 0 && in.Lk.End >= state.MaxOffset
 	if !wait && isWholeFile && in.Lk.Typ == syscall.F_WRLCK {
-		if err := h.refuseLateTryLock(c); err != nil {
+		if err := fl.refuseLateTryLock(c, h); err != nil {
 			return err
 		}
 	}
-	if mode := h.fs.host.LateGrantOf(&h.lock).RefusedMode; mode != queue.None {
+	if mode := fl.host.LateGrantOf(&h.lock).RefusedMode; mode != queue.None {
 		r := lockd.Request{Ino: h.ino, Mode: mode}
 		if !wait {
 			r.Flags = queue.NoQueue
 		}
-		if err := h.convert(c, r, false); err != nil {
+		if err := fl.convert(c, h, r, false); err != nil {
 			return err
 		}
 	}
-	h.fs.host.AcceptLateGrant(&h.lock)
+	fl.host.AcceptLateGrant(&h.lock)
 	return nil
 }

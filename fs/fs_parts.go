@@ -3,6 +3,14 @@
 
 package fs
 
+import (
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/lockfs/lockfs/fs/internal/pages"
+)
+
 // connectParts initializes the components of a new mount and links them to each other.
 func (f *FS) connectParts() {
 	f.control = f.newControlDir()
@@ -26,4 +34,48 @@ func (f *FS) connectParts() {
 		sizes:       &f.sizes,
 		unlinked:    &f.unlinked,
 	}
+	f.mappings = mappings{
+		core:        f.core,
+		rangeOwners: &f.rangeOwners,
+		writer:      &f.writer,
+		pages:       pages.Table{Memory: f.host.Memory(), Count: &f.hostMounts.mappedCount, KeepsCopies: f.rules.isWriteThrough},
+		warnings:    rate.Sometimes{Interval: time.Minute},
+	}
+	f.reader = valueReader{
+		core:        f.core,
+		finder:      &f.finder,
+		freshness:   &f.freshness,
+		mappings:    &f.mappings,
+		sizes:       &f.sizes,
+		staleCalls:  &f.staleCalls,
+		unreadFiles: &f.unreadFiles,
+	}
+	f.nameRules = nameRules{core: f.core, creators: &f.scratchFiles, inspector: &f.inspector}
+	f.locks = fileLocks{
+		core:      f.core,
+		ephemeral: &f.ephemeral,
+		freshness: &f.freshness,
+		mappings:  &f.mappings,
+		nameRules: &f.nameRules,
+		notices:   &f.notices,
+		unlinked:  &f.unlinked,
+		writer:    &f.writer,
+	}
+	f.scratchFiles = scratchFiles{
+		core:     f.core,
+		locks:    &f.locks,
+		mappings: &f.mappings,
+		writer:   &f.writer,
+	}
+	f.rangeLocks = rangeLocks{
+		core:        f.core,
+		ephemeral:   &f.ephemeral,
+		freshness:   &f.freshness,
+		locks:       &f.locks,
+		mappings:    &f.mappings,
+		rangeOwners: &f.rangeOwners,
+		reader:      &f.reader,
+		unlinked:    &f.unlinked,
+	}
+	f.updater = valueUpdater{core: f.core, nameRules: &f.nameRules, writer: &f.writer}
 }

@@ -110,35 +110,35 @@ func isHandleIoctl(cmd uint32) bool {
 func (f *FS) serveOnHandle(c *lockd.Call, h *handle, cmd uint32, payload, reply []byte) syscall.Errno {
 	switch cmd {
 	case ioc.CmdRequest:
-		return h.ioctlRequest(c, payload, reply)
+		return f.locks.ioctlRequest(c, h, payload, reply)
 	case ioc.CmdConvert:
-		return h.ioctlConvert(c, payload, reply)
+		return f.locks.ioctlConvert(c, h, payload, reply)
 	case ioc.CmdToken:
-		return h.ioctlToken(c, payload, reply)
+		return f.locks.ioctlToken(c, h, payload, reply)
 	case ioc.CmdSequencer:
-		return h.ioctlSequencer(c, payload, reply)
+		return f.locks.ioctlSequencer(c, h, payload, reply)
 	case ioc.CmdNotice:
 		return f.notices.ioctlNotice(c, h, payload, reply)
 	case ioc.CmdValueGet:
-		return h.ioctlValueGet(c, payload, reply)
+		return f.reader.ioctlValueGet(c, h, payload, reply)
 	case ioc.CmdValueSet:
 		return f.writer.ioctlValueSet(c, h, payload, reply)
 	case ioc.CmdInfo:
-		return h.ioctlInfo(c, payload, reply)
+		return f.locks.ioctlInfo(c, h, payload, reply)
 	case ioc.CmdCancel:
-		return h.ioctlCancel(c, payload, reply)
+		return f.locks.ioctlCancel(c, h, payload, reply)
 	case ioc.CmdInvalid:
 		return f.writer.ioctlInvalid(c, h, payload, reply)
 	case ioc.CmdEndPersistence:
-		return h.ioctlEndPersistence(c, payload, reply)
+		return f.locks.ioctlEndPersistence(c, h, payload, reply)
 	case ioc.CmdUpdate:
-		return h.ioctlUpdate(c, payload, reply)
+		return f.updater.ioctlUpdate(c, h, payload, reply)
 	case ioc.CmdRelease:
-		return h.ioctlRelease(c, payload, reply)
+		return f.locks.ioctlRelease(c, h, payload, reply)
 	case ioc.CmdLease:
-		return h.ioctlLease(c, payload, reply)
+		return f.locks.ioctlLease(c, h, payload, reply)
 	case ioc.CmdTerms:
-		return h.ioctlHoldOptions(c, payload, reply)
+		return f.locks.ioctlHoldOptions(c, h, payload, reply)
 	}
 	return syscall.ENOTTY
 }
@@ -180,7 +180,7 @@ func toLockRequest(r ioc.Request) lockd.Request {
 	}
 }
 
-func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlRequest(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	r, err := ioc.DecodeRequest(payload)
 	if err != nil || r.Mode == 0 {
 		return syscall.EINVAL
@@ -190,18 +190,18 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 	defer h.lockTurnstile.Leave()
 
-	h.fs.writer.endLostLoan(h)
+	fl.writer.endLostLoan(h)
 	request := toLockRequest(r)
 	request.Task = r.Task
-	if err := h.requestMode(c, request, r.Flags); err != nil {
+	if err := fl.requestMode(c, h, request, r.Flags); err != nil {
 		return errno(err, lockCall)
 	}
-	h.fs.writer.setInvalidatesAtClose(h, r.Flags&ioc.IvClose != 0)
-	h.encodeGrant(r, reply)
+	fl.writer.setInvalidatesAtClose(h, r.Flags&ioc.IvClose != 0)
+	fl.encodeGrant(h, r, reply)
 	return 0
 }
 
-func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlConvert(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	r, err := ioc.DecodeRequest(payload)
 	if err != nil || r.Mode == 0 || r.Flags&ioc.Adopt != 0 {
 		return syscall.EINVAL
@@ -211,8 +211,8 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 	defer h.lockTurnstile.Leave()
 
-	h.fs.writer.endLostLoan(h)
-	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
+	fl.writer.endLostLoan(h)
+	err = fl.convert(c, h, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
 		return failed.errno
@@ -222,14 +222,14 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 
 	h.setOwnMode(true)
-	h.fs.writer.setInvalidatesAtClose(h, r.Flags&ioc.IvClose != 0)
-	h.encodeGrant(r, reply)
+	fl.writer.setInvalidatesAtClose(h, r.Flags&ioc.IvClose != 0)
+	fl.encodeGrant(h, r, reply)
 	return 0
 }
 
 // ioctlCancel withdraws an asynchronous request or conversion. If that leaves the descriptor
 // without a lock, the program can use the descriptor to request a new one.
-func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlCancel(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
@@ -237,7 +237,7 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
-	if !h.fs.host.Cancel(&h.lock) {
+	if !fl.host.Cancel(&h.lock) {
 		return syscall.EINVAL
 	}
 
@@ -251,19 +251,19 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 
 // ioctlEndPersistence turns a persistent lock into an ordinary one, which is released when its
 // descriptor is closed.
-func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlEndPersistence(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
-	if errno := h.ioctlToken(c, payload, reply); errno != 0 {
+	if errno := fl.ioctlToken(c, h, payload, reply); errno != 0 {
 		return errno
 	}
-	return errno(h.fs.host.EndPersistence(c, &h.lock), lockCall)
+	return errno(fl.host.EndPersistence(c, &h.lock), lockCall)
 }
 
 // ioctlRelease commits any buffered writes and releases the lock, just as the last close would.
-func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlRelease(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
@@ -276,17 +276,17 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return syscall.EIO
 	}
 	if h.lock.Mode().Writes() {
-		if failed, is := errors.AsType[commitFailure](h.flushMappedWrites(c)); is {
+		if failed, is := errors.AsType[commitFailure](fl.mappings.flushMappedWrites(c, h)); is {
 			return failed.errno
 		}
-		done, errno := h.fs.writer.commitExclusively(c, h)
+		done, errno := fl.writer.commitExclusively(c, h)
 		defer done()
 		if errno != 0 {
 			return errno
 		}
 	}
 
-	h.fs.writer.lentLoan(h).endUnderLock(c)
+	fl.writer.lentLoan(h).endUnderLock(c)
 	h.releaseLock()
 	h.setOwnMode(false)
 	ioc.Token{}.Encode(reply)
@@ -295,7 +295,7 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 
 // encodeGrant encodes the reply to a successful request or conversion. The reply is a copy of the
 // request, updated with the current mode, token and value generation.
-func (h *handle) encodeGrant(r ioc.Request, reply []byte) {
+func (fl *fileLocks) encodeGrant(h *handle, r ioc.Request, reply []byte) {
 	r.Mode, r.Token = uint32(h.lock.Mode()), h.lock.Token()
 	if n, generation := h.currentValue(); n != nil {
 		r.Generation, r.Valid = generation, !n.Invalid
@@ -303,7 +303,7 @@ func (h *handle) encodeGrant(r ioc.Request, reply []byte) {
 	r.Encode(reply)
 }
 
-func (h *handle) ioctlToken(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlToken(_ *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
@@ -315,7 +315,7 @@ func (h *handle) ioctlToken(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	return 0
 }
 
-func (h *handle) ioctlSequencer(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlSequencer(_ *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeCheck(payload); err != nil {
 		return syscall.EINVAL
 	}
@@ -400,22 +400,22 @@ func (ln *lockNotices) ioctlNotice(c *lockd.Call, h *handle, payload, reply []by
 	return 0
 }
 
-func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlInfo(_ *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeInfo(payload); err != nil {
 		return syscall.EINVAL
 	}
 	// Read the lock first, so that a new grant never comes with the previous holder's value.
-	l, hasLock := h.fs.host.DescribeLock(&h.lock)
+	l, hasLock := fl.host.DescribeLock(&h.lock)
 	n, generation := h.currentValue()
 	if n == nil {
 		return syscall.ESTALE
 	}
-	a := ioc.Info{Ino: h.ino, Generation: generation, Valid: !n.Invalid, View: h.fs.rules.ioc, Path: h.fs.host.View().Path(h.ino)}
+	a := ioc.Info{Ino: h.ino, Generation: generation, Valid: !n.Invalid, View: fl.rules.ioc, Path: fl.host.View().Path(h.ino)}
 	if len(a.Path) > ioc.MaxPath {
 		return syscall.ENAMETOOLONG
 	}
 
-	a.Notices = uint32(h.fs.notices.count(h))
+	a.Notices = uint32(fl.notices.count(h))
 	if hasLock {
 		a.Mode = uint32(l.Mode)
 		a.Wanted = uint32(l.Wanted)

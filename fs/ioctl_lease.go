@@ -13,13 +13,13 @@ import (
 
 // ioctlLease reports the time left on the lease, and records the holder's grace period; see
 // ioc.Lease. It must never block, because a holder that gets no reply stops its work.
-func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlLease(_ *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	l, err := ioc.DecodeLease(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
 
-	host := h.fs.host
+	host := fl.host
 	// Read the lease before the lock's state. In the opposite order, the lease could belong to a
 	// newer session than the lock.
 	l.Left = host.LeaseLeft()
@@ -29,8 +29,8 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	l.State = ioc.Unlocked
 	if h.lock.Mode() != queue.None {
 		l.State = ioc.Held
-		l.Left = max(l.Left-h.fs.hostMounts.leaseReaders.add(h, host.Now(), l.SessionTTL), 0)
-		if l.Grace != 0 && h.setGrace(l.Grace) != nil {
+		l.Left = max(l.Left-fl.hostMounts.leaseReaders.add(h, host.Now(), l.SessionTTL), 0)
+		if l.Grace != 0 && fl.setGrace(h, l.Grace) != nil {
 			l.State = ioc.LostLock
 		}
 	}
@@ -43,11 +43,11 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 }
 
 // setGrace passes a value of ioc.Lease.Grace on to the host.
-func (h *handle) setGrace(grace time.Duration) error {
+func (fl *fileLocks) setGrace(h *handle, grace time.Duration) error {
 	if grace == ioc.LeaderGrace {
-		return h.fs.host.SetLeaderNotice(&h.lock)
+		return fl.host.SetLeaderNotice(&h.lock)
 	}
-	return h.fs.host.SetGrace(&h.lock, max(grace, 0))
+	return fl.host.SetGrace(&h.lock, max(grace, 0))
 }
 
 // leaseReaders tracks the holders on this host that check their deadline with CmdLease. When the

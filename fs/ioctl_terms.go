@@ -11,13 +11,13 @@ import (
 )
 
 // ioctlHoldOptions handles the ioctl for holds and keyed locks. See ioc.Terms.
-func (h *handle) ioctlHoldOptions(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (fl *fileLocks) ioctlHoldOptions(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	t, err := ioc.DecodeTerms(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
 	if t.Op == ioc.CheckKey {
-		return errno(h.checkKey(c, t, reply), lockCall)
+		return errno(fl.checkKey(c, h, t, reply), lockCall)
 	}
 
 	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
@@ -27,38 +27,38 @@ func (h *handle) ioctlHoldOptions(c *lockd.Call, payload, reply []byte) syscall.
 	t.Encode(reply)
 	switch t.Op {
 	case ioc.SetTerms:
-		return errno(h.setHoldOptions(c, t), lockCall)
+		return errno(fl.setHoldOptions(c, h, t), lockCall)
 	case ioc.Reclaim, ioc.ReclaimLocalHold:
-		return errno(h.reclaim(c, t), lockCall)
+		return errno(fl.reclaim(c, h, t), lockCall)
 	}
 	return syscall.EINVAL
 }
 
-func (h *handle) setHoldOptions(c *lockd.Call, t ioc.Terms) error {
+func (fl *fileLocks) setHoldOptions(c *lockd.Call, h *handle, t ioc.Terms) error {
 	if h.lock.Mode() == queue.None && !h.isLost(0) {
 		return syscall.EINVAL
 	}
-	if err := h.checkRequest(h.lock.Mode(), ioc.Persistent); err != nil {
+	if err := fl.checkRequest(h, h.lock.Mode(), ioc.Persistent); err != nil {
 		return err
 	}
-	return h.fs.host.SetHoldOptions(c, &h.lock, &statepb.Terms{Time: int64(t.Time), Note: []byte(t.Note), Key: t.Key})
+	return fl.host.SetHoldOptions(c, &h.lock, &statepb.Terms{Time: int64(t.Time), Note: []byte(t.Note), Key: t.Key})
 }
 
 // reclaim attaches an existing hold or keyed lock to the handle. It checks no file permissions,
 // because users can reclaim only their own locks.
-func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
+func (fl *fileLocks) reclaim(c *lockd.Call, h *handle, t ioc.Terms) (err error) {
 	switch {
-	case h.fs.options.Restrictions.ReadOnly:
+	case fl.options.Restrictions.ReadOnly:
 		return syscall.EROFS
 	case h.lock.Mode() != queue.None || h.hasOwnMode():
 		return syscall.EINVAL
 	case t.Key != 0:
 		var p *state.PersistentLock
-		if p, _, err = h.fs.host.CheckKey(c, h.ino, t.Key); err == nil {
-			err = h.fs.host.Reclaim(c, &h.lock, p, toQueueFlags(t.Flags))
+		if p, _, err = fl.host.CheckKey(c, h.ino, t.Key); err == nil {
+			err = fl.host.Reclaim(c, &h.lock, p, toQueueFlags(t.Flags))
 		}
 	default:
-		err = h.fs.host.ReclaimHold(c, &h.lock, lockd.HoldClaim{
+		err = fl.host.ReclaimHold(c, &h.lock, lockd.HoldClaim{
 			Ino: h.ino, Label: state.ParseHoldLabel(t.Note), AllowsAnyHost: t.Op == ioc.Reclaim, Flags: toQueueFlags(t.Flags),
 		})
 	}
@@ -71,15 +71,15 @@ func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
 	return nil
 }
 
-func (h *handle) checkKey(c *lockd.Call, t ioc.Terms, reply []byte) error {
-	p, left, err := h.fs.host.CheckKey(c, h.ino, t.Key)
+func (fl *fileLocks) checkKey(c *lockd.Call, h *handle, t ioc.Terms, reply []byte) error {
+	p, left, err := fl.host.CheckKey(c, h.ino, t.Key)
 	if err != nil {
 		return err
 	}
 	t.Status = 0
 	t.Note = p.Options.Note
 	t.Left = left
-	t.SessionTTL = h.fs.host.SessionTTL()
+	t.SessionTTL = fl.host.SessionTTL()
 	if p.IsOrphan() {
 		t.Status |= ioc.KeyOrphaned
 	}

@@ -13,20 +13,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits several values atomically; see ioc.Update. The kernel never sees the file
-// names, so all permissions are checked here.
+// valueUpdater commits several values atomically; see ioc.Update. The kernel never sees the file names,
+// so it checks all permissions itself.
+type valueUpdater struct {
+	*core
+	nameRules *nameRules
+	writer    *valueWriter
+}
 
 // ioctlUpdate handles CmdUpdate, which atomically writes several files (see [ioc.Update]). The
 // request arrives in pieces, and is committed after the last one. ioctlUpdate fills in the reply
 // even on error, to tell the caller which file is at fault.
-func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (vu *valueUpdater) ioctlUpdate(c *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	var position int
 	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()
 	v, err := ioc.DecodeValue(payload)
 	switch {
 	case err != nil:
 		return syscall.EINVAL
-	case h.fs.options.Restrictions.ReadOnly:
+	case vu.options.Restrictions.ReadOnly:
 		return syscall.EROFS
 	case v.Size > ioc.MaxUpdateSize:
 		return syscall.E2BIG
@@ -43,7 +48,7 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 		return syscall.EACCES
 	}
 
-	encoding, isComplete, errno := h.fs.writer.addPiece(c, h, v)
+	encoding, isComplete, errno := vu.writer.addPiece(c, h, v)
 	if !isComplete {
 		return errno
 	}
@@ -54,47 +59,47 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	case len(u.Files) > ioc.MaxUpdateFiles:
 		return syscall.E2BIG
 	}
-	position, errno = h.commitUpdate(c, u)
+	position, errno = vu.commitUpdate(c, h, u)
 	return errno
 }
 
 // isBriefLockForUpdate reports whether to allow an EX lock on another user's sticky directory. Such
 // a lock is normally forbidden, but CmdUpdate requires it. The request must have a short TTL, and
 // the caller must be allowed to create files in the directory, and to lock it as a reader.
-func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
-	v := h.fs.host.View()
+func (fl *fileLocks) isBriefLockForUpdate(c *lockd.Call, h *handle, r lockd.Request, flags ioc.Flags) bool {
+	v := fl.host.View()
 	dir := v.Node(h.ino)
 	isPlainEX := r.Mode == queue.EX && flags&^(ioc.NoQueue|ioc.Async) == 0
 	isBrief := r.TTL > 0 && r.TTL <= ioc.UpdateTTL
 	if !isPlainEX || !isBrief || !permission.IsSticky(dir) {
 		return false
 	}
-	if h.checkRequest(queue.CR, 0) != nil {
+	if fl.checkRequest(h, queue.CR, 0) != nil {
 		return false
 	}
-	return v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.permissions.MayMakeFilesIn(c, dir)
+	return v.FenceOf(h.ino, queue.EX) == state.NoFence && fl.permissions.MayMakeFilesIn(c, dir)
 }
 
 // commitUpdate commits an update. On error, position is the 1-based index of the offending file, or
 // 0 if no single file is at fault.
-func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e syscall.Errno) {
+func (vu *valueUpdater) commitUpdate(c *lockd.Call, h *handle, u ioc.Update) (position int, e syscall.Errno) {
 	// For an ioctl(2), the kernel neither emits inotify events nor invalidates its caches.
 	c.Origin = nil
 
 	// Names, and values in the posix view, can change without a lock. A failed check is therefore
 	// reported only after a linearizable read has confirmed that our view is current.
 	for attempt := range maxRetries {
-		op, position, e := h.prepareUpdate(c, u)
+		op, position, e := vu.prepareUpdate(c, h, u)
 		if e == 0 {
-			if e := h.fs.dropSetIDBitsOfUpdate(c, op); e != 0 {
+			if e := vu.dropSetIDBitsOfUpdate(c, op); e != 0 {
 				return 0, e
 			}
-			if err := h.fs.host.Update(c, &h.lock, op); !errors.Is(err, state.Stale) {
+			if err := vu.host.Update(c, &h.lock, op); !errors.Is(err, state.Stale) {
 				return 0, errno(err, treeCall)
 			}
 		} else if attempt > 0 {
 			return position, e
-		} else if err := h.fs.host.AwaitLinearizable(c); err != nil {
+		} else if err := vu.host.AwaitLinearizable(c); err != nil {
 			return 0, errno(err, treeCall)
 		}
 	}
@@ -102,12 +107,12 @@ func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e sysc
 }
 
 // dropSetIDBitsOfUpdate calls dropSetIDBits for each file whose value the update sets.
-func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Errno {
+func (vu *valueUpdater) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Errno {
 	for _, file := range op.Files {
 		if file.Value == nil {
 			continue
 		}
-		if errno := f.writer.dropSetIDBits(c, file.Ino); errno != 0 {
+		if errno := vu.writer.dropSetIDBits(c, file.Ino); errno != 0 {
 			return errno
 		}
 	}
@@ -116,15 +121,15 @@ func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Er
 
 // prepareUpdate validates an update and returns its log command. On error, position is the 1-based
 // index of the offending file, or 0.
-func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update, position int, e syscall.Errno) {
-	v := h.fs.host.View()
+func (vu *valueUpdater) prepareUpdate(c *lockd.Call, h *handle, u ioc.Update) (op *statepb.Update, position int, e syscall.Errno) {
+	v := vu.host.View()
 	dir := v.Node(h.ino)
 	switch {
 	case dir == nil || !dir.Dir:
 		return nil, 0, syscall.ENOTDIR
-	case h.fs.rules.hasDomains:
+	case vu.rules.hasDomains:
 		return nil, 0, syscall.EPERM
-	case !h.fs.permissions.VisibilityOf(c).User.MaySearch(dir):
+	case !vu.permissions.VisibilityOf(c).User.MaySearch(dir):
 		return nil, 0, syscall.EACCES
 	case dir.Ephemeral: // each value would vanish with its next lock
 		return nil, 0, syscall.EMEDIUMTYPE
@@ -137,7 +142,7 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 
 	seenNames, seenFiles := make(map[string]bool, len(u.Files)), make(map[uint64]bool, len(u.Files))
 	for i, file := range u.Files {
-		part, e := h.fs.prepareFileUpdate(c, v, dir, file)
+		part, e := vu.prepareFileUpdate(c, v, dir, file)
 		if seenNames[file.Name] {
 			e = syscall.EINVAL
 		} else if e == 0 && part.Ino != 0 && seenFiles[part.Ino] {
@@ -152,8 +157,8 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 	return op, 0, 0
 }
 
-func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, file ioc.FileUpdate) (*statepb.FileUpdate, syscall.Errno) {
-	if errno := cmp.Or(f.checkName(dir.Ino, file.Name), f.checkKeyName(dir.Ino, file.Name)); errno != 0 {
+func (vu *valueUpdater) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, file ioc.FileUpdate) (*statepb.FileUpdate, syscall.Errno) {
+	if errno := cmp.Or(vu.nameRules.checkName(dir.Ino, file.Name), vu.nameRules.checkKeyName(dir.Ino, file.Name)); errno != 0 {
 		return nil, errno
 	}
 	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, permission.Read
@@ -166,16 +171,16 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 
 	var isPermitted bool
 	switch n := v.Lookup(dir.Ino, file.Name); {
-	case n != nil && f.host.IsLent(n.Ino):
+	case n != nil && vu.host.IsLent(n.Ino):
 		return nil, syscall.EBUSY
 	case n != nil:
-		part.Ino, isPermitted = n.Ino, f.permissions.OnFile(c, n, 0).Includes(needed)
-	case file.SetsValue && f.isMistakenAlias(dir.Ino, file.Name):
+		part.Ino, isPermitted = n.Ino, vu.permissions.OnFile(c, n, 0).Includes(needed)
+	case file.SetsValue && vu.nameRules.isMistakenAlias(dir.Ino, file.Name):
 		return nil, syscall.EINVAL
 	case file.SetsValue:
-		isPermitted = f.permissions.MayMakeFilesIn(c, dir)
+		isPermitted = vu.permissions.MayMakeFilesIn(c, dir)
 	default:
-		isPermitted = f.permissions.OnFile(c, dir, 0).Includes(needed)
+		isPermitted = vu.permissions.OnFile(c, dir, 0).Includes(needed)
 	}
 	if !isPermitted {
 		return nil, syscall.EACCES

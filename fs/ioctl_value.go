@@ -10,7 +10,7 @@ import (
 
 // ioctlValueGet returns up to ioc.MaxPiece bytes of the file's value, starting at the requested
 // offset. The value is the same one that read(2) on the descriptor would see.
-func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+func (vr *valueReader) ioctlValueGet(_ *lockd.Call, h *handle, payload, reply []byte) syscall.Errno {
 	v, err := ioc.DecodeValue(payload)
 	if err != nil {
 		return syscall.EINVAL
@@ -23,7 +23,7 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	if n == nil {
 		return syscall.ESTALE
 	}
-	value := h.fs.rules.shownValue(n.Value, n.Invalid)
+	value := vr.rules.shownValue(n.Value, n.Invalid)
 	h.mu.Lock()
 	if uncommitted, ok := h.writes().uncommittedValue(); ok {
 		value = append([]byte(nil), uncommitted...)

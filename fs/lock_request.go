@@ -3,6 +3,7 @@ package fs
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -16,21 +17,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
+// fileLocks requests, converts and releases the lock of a handle. Byte ranges are left to rangeLocks.
+type fileLocks struct {
+	*core
+	ephemeral *ephemeralFiles
+	freshness *freshness
+	mappings  *mappings
+	nameRules *nameRules
+	notices   *lockNotices
+	unlinked  *unlinkedFiles
+	writer    *valueWriter
+
+	hasWarnedOfFlock atomic.Bool
+}
+
 // requestLock requests a lock, and retries in two cases:
 //
 //   - The lock appears busy because the daemon is still handling the previous holder's close (see
 //     requestWithRetry).
 //   - The file has been unlinked, and can be locked only after the cluster agrees not to discard it
 //     (see retryWithRetention).
-func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
-	r.NotesLateGrant = r.Opens && f.isLockedByPlainOpen(l.File.Ino)
-	err := f.unlinked.retryWithRetention(c, r.Ino, func() error {
-		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
+func (fl *fileLocks) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
+	r.NotesLateGrant = r.Opens && fl.isLockedByPlainOpen(l.File.Ino)
+	err := fl.unlinked.retryWithRetention(c, r.Ino, func() error {
+		return fl.requestWithRetry(c, r.Ino, func() error { return fl.host.Lock(c, l, r) })
 	})
 	// An application may have claimed the name since checkRequest; see isMisnamedFileFree.
-	if err == nil && f.checkKeyFile(r.Ino, l) != 0 {
-		_ = f.host.EndPersistence(c, l) // if this fails, an orphan lock remains, as after any loss
-		f.host.Release(l)
+	if err == nil && fl.nameRules.checkKeyFile(r.Ino, l) != 0 {
+		_ = fl.host.EndPersistence(c, l) // if this fails, an orphan lock remains, as after any loss
+		fl.host.Release(l)
 		return syscall.EINVAL
 	}
 	return err
@@ -41,11 +56,11 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 // commit may still be in progress, or another mount may not have read its RELEASE yet. If a
 // try-lock finds the lock busy, requestWithRetry therefore waits for such commits and RELEASEs, and
 // tries again.
-func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
+func (fl *fileLocks) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
 		// Sample the pending operations first, so that one that finishes during the request still
 		// causes a retry.
-		closing := f.hostMounts.pendingOps.AllDone()
+		closing := fl.hostMounts.pendingOps.AllDone()
 		err := request()
 		c.Proceed()
 		switch {
@@ -57,7 +72,7 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 			}
 		case retried:
 			return err
-		case f.freshness.awaitOtherMounts(c, ino):
+		case fl.freshness.awaitOtherMounts(c, ino):
 			retried = true
 		default:
 			select {
@@ -104,10 +119,10 @@ func waitWithin(timeout time.Duration, cancel <-chan struct{}, wait func(stop <-
 
 // requestMode handles an ioctl lock request on a handle that has no lock, and sets h.ownMode on
 // success. The caller must hold h.lockTurnstile.
-func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
-	err := h.checkRequest(r.Mode, flags)
+func (fl *fileLocks) requestMode(c *lockd.Call, h *handle, r lockd.Request, flags ioc.Flags) error {
+	err := fl.checkRequest(h, r.Mode, flags)
 	r.Ino = h.ino
-	if err == syscall.EACCES && h.isBriefLockForUpdate(c, r, flags) {
+	if err == syscall.EACCES && fl.isBriefLockForUpdate(c, h, r, flags) {
 		err = nil
 	}
 
@@ -116,14 +131,14 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	case h.lock.Mode() != queue.None || h.hasOwnMode():
 		err = syscall.EINVAL
 	case flags&ioc.Adopt != 0:
-		err = h.adoptLock(c, r, flags)
+		err = fl.adoptLock(c, h, r, flags)
 	case flags&ioc.Async != 0:
 		// If the file has been unlinked, retain it first. LockAsync reports failure too late for a
 		// retry.
-		h.fs.unlinked.retain(c, h.ino)
-		err = h.fs.host.LockAsync(c, &h.lock, r)
+		fl.unlinked.retain(c, h.ino)
+		err = fl.host.LockAsync(c, &h.lock, r)
 	default:
-		err = h.fs.requestLock(c, &h.lock, r)
+		err = fl.requestLock(c, &h.lock, r)
 	}
 
 	if err == nil {
@@ -136,19 +151,19 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 // checkRequest returns an error if the handle lacks permission for a lock request or conversion. A
 // read-only mount refuses persistent locks, adoptions, and locks whose release would delete an
 // ephemeral file. An existing lock on a misnamed key can still be adopted, and so released.
-func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
+func (fl *fileLocks) checkRequest(h *handle, mode queue.Mode, flags ioc.Flags) error {
 	switch {
-	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.fs.ephemeral.wouldDeleteReadOnly(h):
+	case fl.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, fl.ephemeral.wouldDeleteReadOnly(h):
 		return syscall.EROFS
 	case !h.permissions.Includes(permission.ForRequest(mode, flags)):
 		return syscall.EACCES
-	case !h.permissions.Includes(permission.ForDirectory(mode, flags)) && h.fs.isDir(h.ino):
+	case !h.permissions.Includes(permission.ForDirectory(mode, flags)) && fl.isDir(h.ino):
 		return syscall.EACCES
 	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode):
 		// A holder may always convert to a weaker mode.
 	case !h.mayLockAsReader(mode), flags&ioc.AltPR != 0 && !h.mayLockAsReader(queue.PR):
 		return syscall.EACCES
-	case flags&ioc.Adopt == 0 && h.fs.checkKeyFile(h.ino, &h.lock) != 0:
+	case flags&ioc.Adopt == 0 && fl.nameRules.checkKeyFile(h.ino, &h.lock) != 0:
 		return syscall.EINVAL
 	}
 	return nil
@@ -174,16 +189,16 @@ func (h *handle) isBarredReader() bool {
 }
 
 // adoptLock adopts an orphan lock.
-func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
-	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{
-		Request: r, AllowsAnyUser: h.mayAdoptAny(c.UID), ThisHostOnly: flags&ioc.ThisHost != 0, Notify: flags&ioc.Async != 0,
+func (fl *fileLocks) adoptLock(c *lockd.Call, h *handle, r lockd.Request, flags ioc.Flags) error {
+	return fl.host.Adopt(c, &h.lock, lockd.Adoption{
+		Request: r, AllowsAnyUser: fl.mayAdoptAny(h, c.UID), ThisHostOnly: flags&ioc.ThisHost != 0, Notify: flags&ioc.Async != 0,
 	})
 }
 
 // mayAdoptAny reports whether uid may adopt other users' orphan locks, and thereby release them.
 // That requires write permission and, in a sticky directory, permission to remove the file.
-func (h *handle) mayAdoptAny(uid uint32) bool {
-	view := h.fs.host.View()
+func (fl *fileLocks) mayAdoptAny(h *handle, uid uint32) bool {
+	view := fl.host.View()
 	n := view.Node(h.ino)
 	if n == nil || !h.permissions.Includes(permission.Write) {
 		return false
@@ -195,12 +210,12 @@ func (h *handle) mayAdoptAny(uid uint32) bool {
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first
 // commits any buffered writes. If async is set, it does not wait for the grant. The caller must
 // hold h.lockTurnstile.
-func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
-	if err := h.checkRequest(r.Mode, toIocFlags(r.Flags)); err != nil {
+func (fl *fileLocks) convert(c *lockd.Call, h *handle, r lockd.Request, async bool) error {
+	if err := fl.checkRequest(h, r.Mode, toIocFlags(r.Flags)); err != nil {
 		return err
 	}
 	switch {
-	case h.fs.host.CheckLock(&h.lock) != nil:
+	case fl.host.CheckLock(&h.lock) != nil:
 		return lockd.ErrLost
 	case h.lock.Mode() == queue.None:
 		return syscall.EINVAL // an asynchronous request for the lock is still waiting
@@ -209,16 +224,16 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	// Commit while the write lock is still held, and keep new writes out until the conversion has
 	// returned.
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
-		if err := h.flushMappedWrites(c); err != nil {
+		if err := fl.mappings.flushMappedWrites(c, h); err != nil {
 			return err
 		}
-		done, errno := h.fs.writer.commitExclusively(c, h)
+		done, errno := fl.writer.commitExclusively(c, h)
 		defer done()
 		if errno != 0 {
 			return commitFailure{errno}
 		}
-		h.fs.writer.lentLoan(h).endUnderLock(c)
-		if awaitTermEnd := h.fs.host.EndTerm(&h.lock); awaitTermEnd != nil {
+		fl.writer.lentLoan(h).endUnderLock(c)
+		if awaitTermEnd := fl.host.EndTerm(&h.lock); awaitTermEnd != nil {
 			c.ParkOnce()
 			awaitTermEnd() // the holder must not read the value that it is about to lose
 		}
@@ -226,12 +241,12 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 
 	var err error
 	if async {
-		err = h.fs.host.ConvertAsync(c, &h.lock, r)
+		err = fl.host.ConvertAsync(c, &h.lock, r)
 	} else {
-		err = h.fs.requestWithRetry(c, h.ino, func() error { return h.fs.host.Convert(c, &h.lock, r) })
+		err = fl.requestWithRetry(c, h.ino, func() error { return fl.host.Convert(c, &h.lock, r) })
 	}
 	h.noteGrant()
-	h.fs.notices.dropBlocking(h)
+	fl.notices.dropBlocking(h)
 	return err
 }
 

@@ -49,7 +49,7 @@ func (f *FS) catchUpForAbsence(h *fuse.InHeader, name string) fuse.Status {
 func (f *FS) isDecidedByLog(h *fuse.InHeader, name string, creation process.Creation) bool {
 	view := f.host.View()
 	dir := view.Node(h.NodeId)
-	if dir == nil || f.options.Restrictions.ReadOnly || f.checkName(dir.Ino, name) != 0 {
+	if dir == nil || f.options.Restrictions.ReadOnly || f.nameRules.checkName(dir.Ino, name) != 0 {
 		return false
 	}
 	path := filepath.Join(f.kernel.MountPoint(), view.Path(dir.Ino), name)

@@ -62,13 +62,13 @@ func (ro *rangeOwners) hasLostRanges(p byterange.Process) bool {
 //
 // The parent is included because some programs, such as CTDB's helper, verify their lock by having
 // a child lock another byte. They notice the loss only if the child's request fails.
-func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
-	f.rangeRequests.Add(unique, p)
+func (rl *rangeLocks) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
+	rl.requests.Add(unique, p)
 	err := lockd.ErrLost
-	if !f.rangeOwners.hasLostRanges(p) {
+	if !rl.rangeOwners.hasLostRanges(p) {
 		err = request()
 	}
-	if isEnded := !f.rangeRequests.Remove(unique); isEnded && err != nil {
+	if isEnded := !rl.requests.Remove(unique); isEnded && err != nil {
 		return lockd.ErrLost
 	}
 	return err
@@ -78,10 +78,10 @@ func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request fun
 // lost with the session. Some programs verify their lock by periodically locking another byte.
 // During a partition, that request waits for the log, so it must be interrupted for the program to
 // notice the loss.
-func (f *FS) cancelLostRangeRequests() {
-	for unique, p := range f.rangeRequests.All() {
-		if f.rangeOwners.hasLostRanges(p) && f.rangeRequests.Remove(unique) {
-			f.kernel.Interrupt(unique)
+func (rl *rangeLocks) cancelLostRangeRequests() {
+	for unique, p := range rl.requests.All() {
+		if rl.rangeOwners.hasLostRanges(p) && rl.requests.Remove(unique) {
+			rl.kernel.Interrupt(unique)
 		}
 	}
 }

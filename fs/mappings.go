@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/time/rate"
 
 	"github.com/lockfs/lockfs/fs/internal/pages"
 	"github.com/lockfs/lockfs/lockd"
@@ -21,19 +22,29 @@ import (
 // The kernel sends page requests through any descriptor that has a mapping, so they are redirected
 // to the handle that holds the lock (see pageHolder).
 
+// mappings commits what programs write to shared mappings.
+type mappings struct {
+	*core
+	rangeOwners *rangeOwners
+	writer      *valueWriter
+
+	pages    pages.Table
+	warnings rate.Sometimes
+}
+
 // isPageRead reports whether a READ fills the page cache, rather than serving read(2).
 func isPageRead(in *fuse.ReadIn) bool { return in.ReadFlags&fuse.READ_LOCKOWNER == 0 }
 
 // mayBeMapped reports whether a file might have a writable memory mapping. If so, the daemon must
 // track the pages that the kernel reads, in order to have them written back later.
-func (f *FS) mayBeMapped(ino uint64) bool {
-	return f.openNodes.HasWriter(ino) && !f.isSharedMemory(ino)
+func (mp *mappings) mayBeMapped(ino uint64) bool {
+	return mp.openNodes.HasWriter(ino) && !mp.isSharedMemory(ino)
 }
 
 // forgetPages is called after the last close of a file on this mount.
-func (f *FS) forgetPages(ino uint64) {
-	if f.hostMounts.mappedCount.Load() > 0 {
-		f.pages.Forget(ino, f.openNodes.IsOpen)
+func (mp *mappings) forgetPages(ino uint64) {
+	if mp.hostMounts.mappedCount.Load() > 0 {
+		mp.pages.Forget(ino, mp.openNodes.IsOpen)
 	}
 }
 
@@ -43,31 +54,57 @@ func (f *FS) forgetPages(ino uint64) {
 //
 // The kernel reports any error on the next close(2) or fsync(2). The handle must not be committing
 // its value, because the page writes would wait for that commit.
-func (h *handle) writeBack(c *lockd.Call, except uint64) {
-	if h.fs.hostMounts.mappedCount.Load() == 0 {
-		return
+func (mp *mappings) writeBack(c *lockd.Call, h *handle, except uint64) {
+	if mp.hostMounts.mappedCount.Load() != 0 {
+		mp.hostMounts.writeBack(c, h, except)
 	}
-	for _, f := range h.fs.hostMounts.all() {
-		for node, done := range f.pages.Cached(h.ino) {
-			if f != h.fs || node != except {
-				c.ParkOnce()
-				_ = f.kernel.InvalInode(node, 0, 0) // fails only after unmounting
-				done()
-			}
+}
+
+// writeBackOnMount is the part of writeBack that concerns this mount.
+func (mp *mappings) writeBackOnMount(c *lockd.Call, h *handle, except uint64) {
+	for node, done := range mp.pages.Cached(h.ino) {
+		if node != except || !h.isOn(mp.core) {
+			c.ParkOnce()
+			_ = mp.kernel.InvalInode(node, 0, 0) // fails only after unmounting
+			done()
 		}
 	}
+}
+
+// writeBackAtClose writes back mapped pages before a FLUSH releases the byte-range locks that protect
+// them. The kernel has already done so for the node that is being closed.
+func (mp *mappings) writeBackAtClose(h *handle, cancel <-chan struct{}, in *fuse.FlushIn) {
+	if mp.hostMounts.mappedCount.Load() == 0 {
+		return
+	}
+	if h.lock.Mode().Writes() || mp.rangeOwners.hasRanges(h, in.LockOwner) {
+		mp.writeBack(mp.call(&in.InHeader, cancel), h, in.NodeId)
+	}
+}
+
+// hasPages reports whether the kernel may have mapped pages of a file on this mount.
+func (mp *mappings) hasPages(ino uint64) bool {
+	for range mp.pages.Cached(ino) {
+		return true
+	}
+	return false
+}
+
+// notePageRead records the pages that a READ has given to the kernel.
+func (mp *mappings) notePageRead(h *handle, in *fuse.ReadIn, data []byte) {
+	mp.pages.NoteRead(pages.File{Ino: h.ino, Node: in.NodeId, UID: h.lock.OpenerUID}, in.Offset, data)
 }
 
 // flushMappedWrites commits writes made through mappings of the file, and must be called before the
 // handle releases a lock. It returns an error if any such writes were lost since the last call. The
 // kernel's own report of the loss is unreliable, because it goes only to the first close(2) of any
 // duplicate descriptor.
-func (h *handle) flushMappedWrites(c *lockd.Call) error {
-	if h.fs.hostMounts.mappedCount.Load() == 0 {
+func (mp *mappings) flushMappedWrites(c *lockd.Call, h *handle) error {
+	if mp.hostMounts.mappedCount.Load() == 0 {
 		return nil
 	}
 
-	h.writeBack(c, 0)
+	mp.writeBack(c, h, 0)
 	h.mu.Lock()
 	w := h.ensureWork()
 	hasPages, hasLost := w.hasMappedWrites(), w.hasLostMappedWrites
@@ -75,7 +112,7 @@ func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	h.mu.Unlock()
 
 	if hasPages {
-		if errno := h.fs.writer.commit(c, h); errno != 0 {
+		if errno := mp.writer.commit(c, h); errno != 0 {
 			return commitFailure{errno}
 		}
 	}
@@ -87,8 +124,8 @@ func (h *handle) flushMappedWrites(c *lockd.Call) error {
 
 // noteLostMappedWrites records on every handle of a file, on all mounts, that mapped writes could
 // not be committed.
-func (f *FS) noteLostMappedWrites(ino uint64) {
-	for _, g := range f.hostMounts.cores() {
+func (mp *mappings) noteLostMappedWrites(ino uint64) {
+	for _, g := range mp.hostMounts.cores() {
 		for _, h := range g.handles.ofResource(ino) {
 			h.mu.Lock()
 			h.ensureWork().hasLostMappedWrites = true
@@ -101,12 +138,12 @@ func (f *FS) noteLostMappedWrites(ino uint64) {
 // file. It prefers a handle with a write lock, and then one with byte-range locks. Failing that, it
 // picks a handle that has lost its lock, so that the request is refused. If there is no such handle
 // either, it returns h.
-func (h *handle) pageHolder() *handle {
-	all := append([]*handle{h}, h.fs.handles.ofResource(h.ino)...)
+func (mp *mappings) pageHolder(h *handle) *handle {
+	all := append([]*handle{h}, mp.handles.ofResource(h.ino)...)
 	for _, matches := range []func(*handle) bool{
 		func(o *handle) bool { return o.lock.Mode().Writes() },
 		func(o *handle) bool {
-			session, err := h.fs.rangeOwners.checkRanges(o, 0)
+			session, err := mp.rangeOwners.checkRanges(o, 0)
 			return session != 0 && err == nil
 		},
 		func(o *handle) bool { return o.isLost(0) },
@@ -120,27 +157,27 @@ func (h *handle) pageHolder() *handle {
 
 // readPages handles a READ that fills the page cache of a file that might have a writable mapping.
 // Unlike an ordinary read, it records the pages, so that they can be written back later.
-func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
-	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)
+func (vr *valueReader) readPages(h *handle, buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
+	n, hasStores := vr.mappings.readMappedWrites(vr.mappings.pageHolder(h), buf, in.Offset)
 	st := fuse.OK
 	if !hasStores {
 		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a read-only descriptor may be in sendfile(2)
 			h.mu.Lock()
 			h.endVersion()
-			h.fs.sizes.pin(h)
+			vr.sizes.pin(h)
 			h.mu.Unlock()
 		}
-		n, st = h.readValue(buf, in)
+		n, st = vr.readValue(h, buf, in)
 	}
 	if st == fuse.OK {
-		h.fs.pages.NoteRead(pages.File{Ino: h.ino, Node: in.NodeId, UID: h.lock.OpenerUID}, in.Offset, buf[:n])
+		vr.mappings.notePageRead(h, in, buf[:n])
 	}
 	return n, st
 }
 
 // readMappedWrites reads from the write buffer, provided that the buffer contains changes made
 // through a memory mapping. If there are no such changes, it reads nothing and returns false.
-func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
+func (mp *mappings) readMappedWrites(h *handle, buf []byte, off uint64) (n int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if v, ok := h.writes().uncommittedValue(); ok && h.work.hasMappedWrites() {
@@ -150,23 +187,23 @@ func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
 }
 
 // writePages handles a WRITE with which the kernel writes back dirty pages.
-func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (n uint32, st fuse.Status) {
-	holder := h.pageHolder()
+func (mp *mappings) writePages(h *handle, cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (n uint32, st fuse.Status) {
+	holder := mp.pageHolder(h)
 	switch errno := holder.checkWrite(0); {
 	case errno != 0:
 		st = fuse.Status(errno)
-	case h.fs.rules.isWriteThrough:
-		n, st = uint32(len(data)), status(holder.commitMappedWrites(h.fs.call(&in.InHeader, cancel), in, data), treeCall)
+	case mp.rules.isWriteThrough:
+		n, st = uint32(len(data)), status(mp.commitMappedWrites(mp.call(&in.InHeader, cancel), holder, in, data), treeCall)
 	default:
 		in.Flags &^= syscall.O_APPEND
-		n, st = h.fs.writer.write(holder, cancel, in, data)
+		n, st = mp.writer.write(holder, cancel, in, data)
 	}
 
 	if st != fuse.OK {
-		h.fs.noteLostMappedWrites(h.ino)
-		h.fs.mappingWarnings.Do(func() {
-			h.fs.log.Warn("writes to a shared mapping were lost; they need a quorum, and in the lock view PW or EX through the same mount",
-				"path", h.fs.host.View().Path(h.ino), "err", syscall.Errno(st))
+		mp.noteLostMappedWrites(h.ino)
+		mp.warnings.Do(func() {
+			mp.log.Warn("writes to a shared mapping were lost; they need a quorum, and in the lock view PW or EX through the same mount",
+				"path", mp.host.View().Path(h.ino), "err", syscall.Errno(st))
 		})
 	}
 	return n, st
@@ -178,9 +215,9 @@ const maxParallelPageCommits = 64
 
 // commitMappedWrites commits only those bytes of the written pages that have changed. Another host
 // may be writing other bytes of the same page, under its own byte-range lock.
-func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte) error {
-	v := h.fs.host.View()
-	session := h.fs.host.Session()
+func (mp *mappings) commitMappedWrites(c *lockd.Call, h *handle, in *fuse.WriteIn, data []byte) error {
+	v := mp.host.View()
+	session := mp.host.Session()
 	hasRanges, _ := v.RangeUse(h.ino)
 	isOwn := func(gap pages.Span) bool {
 		for r := range v.Ranges(h.ino) {
@@ -194,14 +231,14 @@ func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte
 
 	file := pages.File{Ino: h.ino, Node: in.NodeId}
 	c.ParkOnce()
-	for spans := range slices.Chunk(h.fs.pages.Changes(file, in.Offset, data, isOwn), maxParallelPageCommits) {
+	for spans := range slices.Chunk(mp.pages.Changes(file, in.Offset, data, isOwn), maxParallelPageCommits) {
 		var commits sync.WaitGroup
 		errs := make([]error, len(spans))
 		for i, s := range spans {
 			call := *c
 			write := &statepb.Write{Offset: s.Start, Bytes: data[s.Start-in.Offset : s.End-in.Offset]}
 			commits.Go(func() {
-				errs[i] = h.fs.writer.commitUnbuffered(&call, h, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
+				errs[i] = mp.writer.commitUnbuffered(&call, h, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
 			})
 		}
 		commits.Wait()
@@ -210,6 +247,14 @@ func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte
 		}
 	}
 
-	h.fs.pages.NoteWrite(file, in.Offset, data)
+	mp.pages.NoteWrite(file, in.Offset, data)
 	return nil
+}
+
+func (mp *mappings) exportTo(x *Handover) { x.Pages = mp.pages.Export() }
+
+func (mp *mappings) importFrom(x *Handover) {
+	for _, entry := range x.Pages {
+		mp.pages.Import(entry)
+	}
 }

@@ -192,7 +192,7 @@ func (m *memberFile) newRegister(c *lockd.Call, r memberRequest) (*statepb.Regis
 		ReplacesValue: dir.Ephemeral, // a value there belongs to a lock that has ended
 	}
 	if n == nil {
-		if refusal := f.checkCreation(c, dir, m.state.Name); refusal != 0 {
+		if refusal := f.nameRules.checkCreation(c, dir, m.state.Name); refusal != 0 {
 			return nil, refusal
 		}
 		op.Perm = newFilePerm(dir, c.PID)

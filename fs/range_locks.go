@@ -13,9 +13,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
+// rangeLocks serves the requests for byte-range locks, which fcntl(2) makes.
+type rangeLocks struct {
+	*core
+	ephemeral   *ephemeralFiles
+	freshness   *freshness
+	locks       *fileLocks
+	mappings    *mappings
+	rangeOwners *rangeOwners
+	reader      *valueReader
+	unlinked    *unlinkedFiles
+
+	requests byterange.Requests
+}
+
 // setRange handles fcntl(2) F_SETLK and F_SETLKW, and their open file description (OFD) variants.
-func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
-	c := h.fs.call(&in.InHeader, cancel)
+func (rl *rangeLocks) setRange(h *handle, cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
+	c := rl.call(&in.InHeader, cancel)
 	r := lockd.Range{
 		Owner: in.Owner,
 		Write: in.Lk.Typ == syscall.F_WRLCK,
@@ -25,29 +39,29 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 
 	// Commit mapped writes before an unlock or a downgrade gives up the range that protects them.
-	if !r.Write && h.fs.rangeOwners.hasRanges(h, in.Owner) && h.flushMappedWrites(c) != nil {
+	if !r.Write && rl.rangeOwners.hasRanges(h, in.Owner) && rl.mappings.flushMappedWrites(c, h) != nil {
 		if in.Lk.Typ == syscall.F_UNLCK {
-			h.unlockRange(c, r) // unlock anyway: the program may ignore the error
+			rl.unlockRange(c, h, r) // unlock anyway: the program may ignore the error
 		}
 		return fuse.Status(syscall.ENOLCK)
 	}
 	if in.Lk.Typ == syscall.F_UNLCK {
-		return h.unlockRange(c, r)
+		return rl.unlockRange(c, h, r)
 	}
 
-	if h.fs.ephemeral.wouldDeleteReadOnly(h) {
+	if rl.ephemeral.wouldDeleteReadOnly(h) {
 		return readOnlyStatus
 	}
-	if !h.mayLockRange(r) {
+	if !rl.mayLockRange(h, r) {
 		return fuse.EPERM // programs would take EACCES to mean that the range is locked
 	}
-	if _, err := h.fs.rangeOwners.checkRanges(h, in.Owner); err != nil {
+	if _, err := rl.rangeOwners.checkRanges(h, in.Owner); err != nil {
 		return status(err, rangeCall)
 	}
-	if h.fs.hasSharedMemoryConflict(h.ino, r) {
+	if rl.mappings.hasSharedMemoryConflict(h.ino, r) {
 		return fuse.EAGAIN
 	}
-	if err := h.prepareRangeAfterOpen(c, in, wait); err != nil {
+	if err := rl.locks.prepareRangeAfterOpen(c, h, in, wait); err != nil {
 		return status(err, rangeCall)
 	}
 
@@ -56,28 +70,28 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		// not park here. Parking could let the reload finish, and discard the old wait, before
 		// LockRange resumes it.
 		var waited bool
-		if r, waited = h.fs.host.HandedOverRange(in.Pid, h.ino, r); !waited {
+		if r, waited = rl.host.HandedOverRange(in.Pid, h.ino, r); !waited {
 			c.ParkOnce() // the request waits for the log in any case
 			r.OFD = process.WaitsForOFD(in.Pid)
 		}
 	}
-	if h.fs.host.View().IsFenced(h.ino) {
+	if rl.host.View().IsFenced(h.ino) {
 		c.RangeFile = &h.lock
 		c.IsOFD = r.OFD || (!wait && process.WaitsForOFD(in.Pid))
 	}
-	return h.acquireRange(c, cancel, in, r, wait)
+	return rl.acquireRange(c, h, cancel, in, r, wait)
 }
 
 // acquireRange requests a byte-range lock that has passed setRange's checks, and records the grant.
-func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.LkIn, r lockd.Range, wait bool) fuse.Status {
+func (rl *rangeLocks) acquireRange(c *lockd.Call, h *handle, cancel <-chan struct{}, in *fuse.LkIn, r lockd.Range, wait bool) fuse.Status {
 	// Record the owner before the request. If the process is killed while waiting, its close then
 	// releases a lock that was granted in the meantime.
-	h.fs.rangeOwners.addToHandle(h, in.Owner)
-	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
+	rl.rangeOwners.addToHandle(h, in.Owner)
+	rl.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
-	err := h.fs.runUnlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
-		return h.fs.unlinked.retryWithRetention(c, h.ino, func() (err error) {
-			session, err = h.fs.host.LockRange(c, h.ino, r, wait)
+	err := rl.runUnlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
+		return rl.unlinked.retryWithRetention(c, h.ino, func() (err error) {
+			session, err = rl.host.LockRange(c, h.ino, r, wait)
 			return err
 		})
 	})
@@ -86,28 +100,28 @@ func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.Lk
 	}
 
 	grant := byterange.Grant{Session: session, PID: r.PID, Handle: in.Fh}
-	if !h.fs.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, grant) {
-		_ = h.fs.host.UnlockRange(c, h.ino, r) // the range is eventually unlocked even on error
+	if !rl.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, grant) {
+		_ = rl.host.UnlockRange(c, h.ino, r) // the range is eventually unlocked even on error
 		return status(lockd.ErrLost, rangeCall)
 	}
 
 	// Check again: another host may have locked the file in the meantime. If both did so
 	// concurrently, neither keeps its lock.
-	if h.fs.hasSharedMemoryConflict(h.ino, r) {
-		_ = h.fs.host.UnlockRange(c, h.ino, r)
+	if rl.mappings.hasSharedMemoryConflict(h.ino, r) {
+		_ = rl.host.UnlockRange(c, h.ino, r)
 		return fuse.EAGAIN
 	}
 
-	h.fs.rangeOwners.addToHandle(h, in.Owner)
-	h.noteSync(r.PID)
-	h.fs.freshness.awaitKernel(&in.InHeader, cancel)
-	return status(h.fs.host.CheckSession(session), rangeCall)
+	rl.rangeOwners.addToHandle(h, in.Owner)
+	rl.reader.noteSync(h, r.PID)
+	rl.freshness.awaitKernel(&in.InHeader, cancel)
+	return status(rl.host.CheckSession(session), rangeCall)
 }
 
 // mayLockRange reports whether the handle has permission for a byte-range lock, according to the
 // file's permission bits. The kernel checks only the descriptor's access mode. That is not enough,
 // because a user can open an alias for writing without having write permission on the file.
-func (h *handle) mayLockRange(r lockd.Range) bool {
+func (rl *rangeLocks) mayLockRange(h *handle, r lockd.Range) bool {
 	if r.Write {
 		return h.permissions.Includes(permission.Write)
 	}
@@ -117,17 +131,17 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 // unlockRange handles F_UNLCK. If the owner's locks were lost with a session, there is nothing to
 // release in the cluster. Such an owner is refused new locks until it acknowledges the loss by
 // unlocking the whole file.
-func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
+func (rl *rangeLocks) unlockRange(c *lockd.Call, h *handle, r lockd.Range) fuse.Status {
 	k := byterange.Owner{Ino: h.ino, ID: r.Owner}
-	if session := h.fs.rangeOwners.Session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
-		err := h.fs.host.UnlockRange(c, h.ino, r)
-		h.fs.rangeOwners.NoteUnlock(k, func(session uint64) bool {
-			return err == nil && !h.fs.host.HasRanges(h.ino, r.Owner) && h.fs.host.CheckSession(session) == nil
+	if session := rl.rangeOwners.Session(k); session == 0 || rl.host.CheckSession(session) == nil {
+		err := rl.host.UnlockRange(c, h.ino, r)
+		rl.rangeOwners.NoteUnlock(k, func(session uint64) bool {
+			return err == nil && !rl.host.HasRanges(h.ino, r.Owner) && rl.host.CheckSession(session) == nil
 		})
 		return status(err, rangeCall)
 	}
 	if r.Start == 0 && r.End >= state.MaxOffset {
-		h.fs.rangeOwners.Remove(k)
+		rl.rangeOwners.Remove(k)
 	}
 	return fuse.OK
 }
@@ -167,26 +181,26 @@ func (ro *rangeOwners) ownersWith(h *handle, owners ...uint64) []uint64 {
 // testRange handles F_GETLK. It reports the holder's PID if the holder is on this host, and 0
 // otherwise (`lockfs why` shows remote holders). The read is linearizable, because the caller may
 // have learned of a lock or its release from another host.
-func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
-	h, ok := f.handles.get(in.Fh).(*handle)
+func (rl *rangeLocks) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
+	h, ok := rl.handles.get(in.Fh).(*handle)
 	if !ok {
 		return fuse.EBADF
 	}
-	if err := f.host.CheckLease(); err != nil {
+	if err := rl.host.CheckLease(); err != nil {
 		return status(lockd.ErrLost, rangeCall)
 	}
-	if err := f.host.AwaitLinearizable(f.call(&in.InHeader, cancel)); err != nil {
+	if err := rl.host.AwaitLinearizable(rl.call(&in.InHeader, cancel)); err != nil {
 		return status(err, rangeCall)
 	}
 
 	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End}
-	held, host, ok := f.host.TestRange(h.ino, r)
+	held, host, ok := rl.host.TestRange(h.ino, r)
 	if !ok {
 		out.Lk = fuse.FileLock{Typ: syscall.F_UNLCK}
 		return fuse.OK
 	}
 	out.Lk = fuse.FileLock{Typ: syscall.F_RDLCK, Start: held.Start, End: held.End}
-	if host == f.host.Name() {
+	if host == rl.host.Name() {
 		out.Lk.Pid = held.PID
 	}
 	if held.Write {

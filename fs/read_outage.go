@@ -22,34 +22,34 @@ import (
 const outagePause = 200 * time.Millisecond
 
 // readThroughOutage is like readAt, but a first read waits for the cluster instead of failing.
-func (h *handle) readThroughOutage(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status) {
+func (vr *valueReader) readThroughOutage(h *handle, cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status) {
 	// A page read must not wait, because invalidations and reloads wait for it.
 	isBlocking := in.Flags&syscall.O_NONBLOCK == 0 && !isPageRead(in)
-	mayWait := isBlocking && !nodeid.IsLockFile(h.nodeID()) && h.isUnreadWithoutLock()
+	mayWait := isBlocking && !nodeid.IsLockFile(h.nodeID()) && vr.isUnreadWithoutLock(h)
 
-	n, st := h.readAt(cancel, in, buf)
+	n, st := vr.readAt(h, cancel, in, buf)
 	isOutage := func() bool { return st == fuse.EIO && !h.isLost(in.LockOwner) }
 	if !mayWait || !isOutage() {
 		return n, st
 	}
-	h.fs.park(&in.InHeader)
+	vr.park(&in.InHeader)
 	if process.ReadCallOf(in.Pid) == process.ReadAtOffset {
 		return n, st
 	}
 
 	for isOutage() {
-		if !h.fs.pauseIdly(cancel, &in.InHeader) {
+		if !vr.pauseIdly(cancel, &in.InHeader) {
 			return 0, fuse.EINTR
 		}
-		n, st = h.readAt(cancel, in, buf)
+		n, st = vr.readAt(h, cancel, in, buf)
 	}
 	return n, st
 }
 
 // pauseIdly waits for outagePause, during which a reload may replay the request. It returns false if
 // the request is interrupted.
-func (f *FS) pauseIdly(cancel <-chan struct{}, in *fuse.InHeader) bool {
-	c := f.call(in, cancel)
+func (vr *valueReader) pauseIdly(cancel <-chan struct{}, in *fuse.InHeader) bool {
+	c := vr.call(in, cancel)
 	c.ParkOnce()
 	c.Idle(true)
 	defer c.Proceed()
@@ -64,17 +64,17 @@ func (f *FS) pauseIdly(cancel <-chan struct{}, in *fuse.InHeader) bool {
 
 // finishesVersion reports whether a READ needs no lease, because it only gets more of a version that
 // it has begun to read without a lock.
-func (h *handle) finishesVersion(in *fuse.ReadIn) bool {
-	if isPageRead(in) || !h.readsWithoutLock() || h.hasOwnMode() || h.isLost(in.LockOwner) {
+func (vr *valueReader) finishesVersion(h *handle, in *fuse.ReadIn) bool {
+	if isPageRead(in) || !vr.readsWithoutLock(h) || h.hasOwnMode() || h.isLost(in.LockOwner) {
 		return false
 	}
 	h.mu.Lock()
-	relation := h.relationOf(in)
+	relation := vr.relationOf(h, in)
 	isSync := h.flags&openedSync != 0
 	hasMore := h.work != nil && in.Offset < uint64(len(h.work.cursor.Version()))
 	h.mu.Unlock()
 	if isSync || !hasMore {
 		return false
 	}
-	return relation == readcursor.Continues || (relation == readcursor.SeeksBack && h.seeksBackToReadOn(in))
+	return relation == readcursor.Continues || (relation == readcursor.SeeksBack && vr.seeksBackToReadOn(h, in))
 }

@@ -202,7 +202,7 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 		}
 		ino, mode := n.Ino, fileType(n)
 		shownName := name
-		if name == lockName && f.isShadowedDir(d.view, d.ino, shadowedDirName) {
+		if name == lockName && f.nameRules.isShadowedDir(d.view, d.ino, shadowedDirName) {
 			shownName = shadowedDirName
 		} else if f.isLockName(name) {
 			ino, mode = d.ino|nodeid.LockFileBit, syscall.S_IFREG

@@ -37,70 +37,70 @@ func (r *readState) setCursor(ledger *memory.Ledger, uid uint32, cursor readcurs
 }
 
 // cursorRead describes a READ to the cursor. The caller must hold mu.
-func (h *handle) cursorRead(in *fuse.ReadIn) readcursor.Read {
+func (vr *valueReader) cursorRead(h *handle, in *fuse.ReadIn) readcursor.Read {
 	return readcursor.Read{
 		Offset:         in.Offset,
 		Size:           uint64(in.Size),
 		IsPage:         isPageRead(in),
 		IsSync:         h.flags&openedSync != 0,
-		IsLinearizable: h.fs.options.Linearizable,
+		IsLinearizable: vr.options.Linearizable,
 	}
 }
 
 // relationOf says how a READ relates to the handle's previous one. The caller must hold mu.
-func (h *handle) relationOf(in *fuse.ReadIn) readcursor.Relation {
+func (vr *valueReader) relationOf(h *handle, in *fuse.ReadIn) readcursor.Relation {
 	if h.work == nil {
 		return readcursor.Unrelated
 	}
-	return h.work.cursor.RelationOf(h.cursorRead(in))
+	return h.work.cursor.RelationOf(vr.cursorRead(h, in))
 }
 
 // continuesRead reports whether a READ starts where the previous one stopped, before EOF.
-func (h *handle) continuesRead(in *fuse.ReadIn) bool {
+func (vr *valueReader) continuesRead(h *handle, in *fuse.ReadIn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.relationOf(in) == readcursor.Continues
+	return vr.relationOf(h, in) == readcursor.Continues
 }
 
 // readValue reads from the write buffer if there is one, and otherwise from the version that the
 // cursor chooses.
-func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
+func (vr *valueReader) readValue(h *handle, buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if v, ok := h.writes().uncommittedValue(); ok {
-		return copyFrom(buf, h.fs.rules.shownValue(v, false), in.Offset), fuse.OK
+		return copyFrom(buf, vr.rules.shownValue(v, false), in.Offset), fuse.OK
 	}
 
 	var latest []byte
 	if n := h.currentNode(); n != nil {
-		latest = h.fs.rules.shownValue(n.Value, n.Invalid)
-	} else if relation := h.relationOf(in); relation == readcursor.Unrelated || relation == readcursor.FollowsEOF {
+		latest = vr.rules.shownValue(n.Value, n.Invalid)
+	} else if relation := vr.relationOf(h, in); relation == readcursor.Unrelated || relation == readcursor.FollowsEOF {
 		return 0, fuse.Status(syscall.ESTALE)
 	}
-	if h.fs.rules.isWriteThrough {
+	if vr.rules.isWriteThrough {
 		return copyFrom(buf, latest, in.Offset), fuse.OK
 	}
 
-	read := h.cursorRead(in)
+	read := vr.cursorRead(h, in)
 	read.Size = uint64(len(buf))
 	data, cursor := h.ensureWork().cursor.Serve(read, latest)
-	errno := h.setCursor(cursor)
+	errno := vr.setCursor(h, cursor)
 	if errno != 0 {
 		if smaller, ok := cursor.WithoutVersion(); ok {
-			errno = h.setCursor(smaller)
+			errno = vr.setCursor(h, smaller)
 		}
 	}
 	// A page read must not fail, because the program would get SIGBUS.
 	if errno != 0 && !isPageRead(in) {
 		return 0, fuse.Status(errno)
 	}
-	h.work.readAt = h.fs.host.Now()
+	h.work.readAt = vr.host.Now()
 	return copy(buf, data), fuse.OK
 }
 
 // setCursor is like readState.setCursor, for the user who opened the handle. The caller must hold mu.
-func (h *handle) setCursor(cursor readcursor.Cursor) syscall.Errno {
-	return errno(h.ensureWork().setCursor(h.fs.host.Memory(), h.lock.OpenerUID, cursor), treeCall)
+func (vr *valueReader) setCursor(h *handle, cursor readcursor.Cursor) syscall.Errno {
+	return errno(h.ensureWork().setCursor(vr.host.Memory(), h.lock.OpenerUID, cursor), treeCall)
 }
 
 // endVersion makes the next READ return the latest value, whatever its offset. The caller must hold
@@ -112,9 +112,9 @@ func (h *handle) endVersion() {
 }
 
 // noteSync is called after a byte-range grant or an fsync(2) through the handle.
-func (h *handle) noteSync(pid uint32) {
-	h.fs.hostMounts.noteSync(pid)
-	h.fs.unreadFiles.remove(h)
+func (vr *valueReader) noteSync(h *handle, pid uint32) {
+	vr.hostMounts.noteSync(pid)
+	vr.unreadFiles.remove(h)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endVersion()
@@ -122,8 +122,8 @@ func (h *handle) noteSync(pid uint32) {
 
 // endVersionForField ends the version before a READ that goes back into the previous one to get a
 // field. That takes a look into /proc, but only if the result depends on it.
-func (h *handle) endVersionForField(in *fuse.ReadIn) {
-	if !h.seeksBackIntoReplacedVersion(in) || h.seeksBackToReadOn(in) {
+func (vr *valueReader) endVersionForField(h *handle, in *fuse.ReadIn) {
+	if !vr.seeksBackIntoReplacedVersion(h, in) || vr.seeksBackToReadOn(h, in) {
 		return
 	}
 	h.mu.Lock()
@@ -131,27 +131,27 @@ func (h *handle) endVersionForField(in *fuse.ReadIn) {
 	h.endVersion()
 }
 
-func (h *handle) seeksBackIntoReplacedVersion(in *fuse.ReadIn) bool {
+func (vr *valueReader) seeksBackIntoReplacedVersion(h *handle, in *fuse.ReadIn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.relationOf(in) != readcursor.SeeksBack {
+	if vr.relationOf(h, in) != readcursor.SeeksBack {
 		return false
 	}
 	n := h.currentNode()
-	return n == nil || !bytes.HasPrefix(h.fs.rules.shownValue(n.Value, n.Invalid), h.work.cursor.Version())
+	return n == nil || !bytes.HasPrefix(vr.rules.shownValue(n.Value, n.Invalid), h.work.cursor.Version())
 }
 
 // seeksBackToReadOn reports whether a READ that starts within the previous one is a shell's. A shell
 // uses read(2), and asks for another block, or for some bytes after the line that it has consumed.
-func (h *handle) seeksBackToReadOn(in *fuse.ReadIn) bool {
+func (vr *valueReader) seeksBackToReadOn(h *handle, in *fuse.ReadIn) bool {
 	h.mu.Lock()
-	cursor, read := h.work.cursor, h.cursorRead(in)
+	cursor, read := h.work.cursor, vr.cursorRead(h, in)
 	h.mu.Unlock()
 	isBlock := cursor.IsPassedBy(read)
 	if !isBlock && !cursor.StartsLine(read) {
 		return false
 	}
-	h.fs.park(&in.InHeader)
+	vr.park(&in.InHeader)
 	call := process.ReadCallOf(in.Pid)
 	return call == process.ReadAtPosition || (call == process.UnknownRead && isBlock)
 }

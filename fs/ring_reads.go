@@ -29,7 +29,7 @@ func (r *readRun) add(offset uint64, length int) {
 func (r *readRun) startsAt(offset uint64) bool { return offset == r.start && r.start < r.end }
 
 // isRepeatedRingRead reports whether io_uring reads at the file's position, and has just done so.
-func (h *handle) isRepeatedRingRead(in *fuse.ReadIn) bool {
+func (vr *valueReader) isRepeatedRingRead(h *handle, in *fuse.ReadIn) bool {
 	h.mu.Lock()
 	run := h.ensureWork().lastReads
 	h.mu.Unlock()
@@ -37,7 +37,7 @@ func (h *handle) isRepeatedRingRead(in *fuse.ReadIn) bool {
 		return false
 	}
 
-	h.fs.park(&in.InHeader)
+	vr.park(&in.InHeader)
 	if process.ReadCallOf(in.Pid) == process.ReadThroughRing {
 		positions := process.PositionsIn(in.Pid, h.lock.File)
 		return len(positions) == 0 || slices.Contains(positions, in.Offset)
@@ -49,7 +49,7 @@ func (h *handle) isRepeatedRingRead(in *fuse.ReadIn) bool {
 }
 
 // noteRead is called after a successful READ.
-func (h *handle) noteRead(in *fuse.ReadIn, length int) {
+func (vr *valueReader) noteRead(h *handle, in *fuse.ReadIn, length int) {
 	if isPageRead(in) {
 		return
 	}

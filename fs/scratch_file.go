@@ -26,6 +26,7 @@ const scratchMarkDelay = 250 * time.Millisecond
 // lockTurnstile serializes its steps. The methods that only add a step to a request accept nil, which
 // stands for any other descriptor.
 type scratchFile struct {
+	files   *scratchFiles
 	handle  *handle
 	mayLend bool // it is open for reading and writing
 
@@ -64,10 +65,10 @@ func (s *scratchFile) scheduleUpdate() {
 // update marks the file, and lends its lock if a request for a directory is waiting.
 func (s *scratchFile) update() {
 	h := s.handle
-	if s.hasEnded.Load() || !h.fs.scratchFiles.work.Enter(h.fs.ctx.Done()) {
+	if s.hasEnded.Load() || !s.files.work.Enter(s.files.ctx.Done()) {
 		return
 	}
-	defer h.fs.scratchFiles.work.Leave()
+	defer s.files.work.Leave()
 	if h.lockTurnstile.TryEnter() != nil { // its holder may wait for a lock, which a reload must not
 		s.scheduleUpdate()
 		return
@@ -79,7 +80,7 @@ func (s *scratchFile) update() {
 
 	c := &lockd.Call{}
 	var isDone bool
-	if h.fs.host.IsBlocking(&h.lock) {
+	if s.files.host.IsBlocking(&h.lock) {
 		isDone = s.lend(c)
 	} else {
 		isDone = s.mark(c, false)
@@ -91,8 +92,8 @@ func (s *scratchFile) update() {
 
 // lend converts the lock to NL. It returns false if it has to be tried again.
 func (s *scratchFile) lend(c *lockd.Call) bool {
-	h, host := s.handle, s.handle.fs.host
-	for range h.fs.pages.Cached(h.ino) {
+	h, host := s.handle, s.files.host
+	if s.files.mappings.hasPages(h.ino) {
 		return s.mark(c, false) // a store to a mapping cannot wait for the lock
 	}
 	if host.IsAwaited(&h.lock) { // lending would make that request fail
@@ -107,11 +108,11 @@ func (s *scratchFile) lend(c *lockd.Call) bool {
 		return false
 	}
 	defer s.writes.Leave()
-	_ = h.fs.writer.commit(c, h) // convert reports a failure again
-	h.fs.writer.markValueInvalid(c, h)
+	_ = s.files.writer.commit(c, h) // convert reports a failure again
+	s.files.writer.markValueInvalid(c, h)
 	h.setOwnMode(false) // so that it can still read
 	r := lockd.Request{Ino: h.ino, Mode: queue.NL}
-	err := h.convert(c, r, false)
+	err := s.files.locks.convert(c, h, r, false)
 	if _, hasFailed := errors.AsType[commitFailure](err); hasFailed {
 		err = host.Convert(c, &h.lock, r) // the writes are discarded, and the program will be told
 	}
@@ -123,7 +124,7 @@ func (s *scratchFile) lend(c *lockd.Call) bool {
 
 // mark reports whether the file has the mark afterward. A mark that says "lent" stays as it is.
 func (s *scratchFile) mark(c *lockd.Call, isLent bool) bool {
-	host := s.handle.fs.host
+	host := s.files.host
 	s.mayBeMarked.Store(true) // first, so that either noteRelease sees it, or we see the release
 	v := host.View()
 	n := v.Node(s.handle.ino)
@@ -147,7 +148,7 @@ func (s *scratchFile) mark(c *lockd.Call, isLent bool) bool {
 func (s *scratchFile) unmark(c *lockd.Call) {
 	if s.mayBeMarked.Swap(false) {
 		op := &statepb.RemoveXattr{Ino: s.handle.ino, Name: []byte(scratch.Xattr)}
-		_, _ = s.handle.fs.host.Execute(c, &statepb.Command{Op: &statepb.Command_RemoveXattr{RemoveXattr: op}})
+		_, _ = s.files.host.Execute(c, &statepb.Command{Op: &statepb.Command_RemoveXattr{RemoveXattr: op}})
 	}
 }
 
@@ -155,12 +156,12 @@ func (s *scratchFile) unmark(c *lockd.Call) {
 // while the lock is lent, each write is committed as in the posix view.
 func (s *scratchFile) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	h := s.handle
-	c := h.fs.call(&in.InHeader, cancel)
+	c := s.files.call(&in.InHeader, cancel)
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
 		if h.lock.Mode() == queue.NL {
-			return uint32(len(data)), status(h.commitMappedWrites(c, in, data), treeCall)
+			return uint32(len(data)), status(s.files.mappings.commitMappedWrites(c, h, in, data), treeCall)
 		}
-		return h.writePages(cancel, in, data)
+		return s.files.mappings.writePages(h, cancel, in, data)
 	}
 
 	if errno := s.writes.Enter(c, false); errno != 0 {
@@ -168,30 +169,30 @@ func (s *scratchFile) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	}
 	defer s.writes.Leave()
 	if h.lock.Mode() != queue.NL {
-		return h.fs.writer.checkAndWrite(h, cancel, in, data)
+		return s.files.writer.checkAndWrite(h, cancel, in, data)
 	}
 	// The commit has nothing to store, but fails if earlier writes were discarded.
-	if errno := cmp.Or(h.fs.writer.commit(c, h), h.fs.writer.dropSetIDBits(c, h.ino)); errno != 0 {
+	if errno := cmp.Or(s.files.writer.commit(c, h), s.files.writer.dropSetIDBits(c, h.ino)); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
 	defer s.readLatest()
 	written := writtenBytes{off: in.Offset, atEnd: in.Flags&syscall.O_APPEND != 0, data: data}
-	return h.fs.writer.writeUnbuffered(c, h, writeOwner(in), written, h.fs.writer.writeLimit(h))
+	return s.files.writer.writeUnbuffered(c, h, writeOwner(in), written, s.files.writer.writeLimit(h))
 }
 
 // resize is like write, for ftruncate(2).
 func (s *scratchFile) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	h := s.handle
-	c := h.fs.call(&in.InHeader, cancel)
+	c := s.files.call(&in.InHeader, cancel)
 	if errno := s.writes.Enter(c, false); errno != 0 {
 		return fuse.Status(errno)
 	}
 	defer s.writes.Leave()
 	if h.lock.Mode() != queue.NL {
-		return h.fs.writer.resizeBuffer(h, cancel, in)
+		return s.files.writer.resizeBuffer(h, cancel, in)
 	}
 	defer s.readLatest()
-	return h.fs.writer.resizeUnbuffered(c, h, in)
+	return s.files.writer.resizeUnbuffered(c, h, in)
 }
 
 // readLatest makes the descriptor's next read show what it has just committed.
@@ -230,12 +231,12 @@ func (s *scratchFile) enter(c *lockd.Call, wait bool) error {
 	if !wait {
 		r.Flags = queue.NoQueue
 	}
-	if err := h.convert(c, r, false); err != nil {
+	if err := s.files.locks.convert(c, h, r, false); err != nil {
 		h.lockTurnstile.Leave()
 		return err
 	}
 	h.setOwnMode(true)
-	h.fs.writer.clearInvalidMark(c, h)
+	s.files.writer.clearInvalidMark(c, h)
 	return nil
 }
 
@@ -269,7 +270,7 @@ func (s *scratchFile) noteClose(in *fuse.InHeader) {
 	if h.lock.Mode() != queue.NL || !h.isHolder(in.Pid) || process.ExitOf(in.Pid).IsKilled {
 		return
 	}
-	if s.enter(h.fs.call(in, nil), false) == nil {
+	if s.enter(s.files.call(in, nil), false) == nil {
 		h.lockTurnstile.Leave()
 	}
 }
@@ -285,13 +286,13 @@ func (s *scratchFile) rename(c *lockd.Call, op *statepb.Rename) error {
 		return err
 	}
 	defer h.lockTurnstile.Leave()
-	if errno := h.fs.writer.commit(c, h); errno != 0 {
+	if errno := s.files.writer.commit(c, h); errno != 0 {
 		return errno
 	}
-	if err := h.fs.host.CheckLock(&h.lock); err != nil {
+	if err := s.files.host.CheckLock(&h.lock); err != nil {
 		return err
 	}
-	if _, err := h.fs.host.RenameHeld(c, op, &h.lock); err != nil {
+	if _, err := s.files.host.RenameHeld(c, op, &h.lock); err != nil {
 		return err
 	}
 	s.end()
@@ -309,8 +310,8 @@ func (s *scratchFile) noteRelease() {
 		return
 	}
 	h := s.handle
-	done := h.fs.hostMounts.pendingOps.Start(h.ino)
-	h.fs.background.Go(func() {
+	done := s.files.hostMounts.pendingOps.Start(h.ino)
+	s.files.background.Go(func() {
 		defer done()
 		c := &lockd.Call{}
 		if h.lockTurnstile.Enter(c, false) == 0 {
@@ -322,7 +323,7 @@ func (s *scratchFile) noteRelease() {
 
 func (s *scratchFile) end() {
 	s.hasEnded.Store(true)
-	s.handle.fs.scratchFiles.remove(s)
+	s.files.remove(s)
 }
 
 func (s *scratchFile) export() *ScratchHandover {

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -31,8 +32,13 @@ import (
 //
 // A write-only file is output, as of cp(1). It lends nothing, because that would publish a part.
 
-// scratchFiles has the scratch files of a mount. The zero value is ready for use.
+// scratchFiles has the scratch files of a mount.
 type scratchFiles struct {
+	*core
+	locks    *fileLocks
+	mappings *mappings
+	writer   *valueWriter
+
 	work  pause.Gate   // for what the files do in the background
 	count atomic.Int64 // of byIno, so that other files need no mutex
 
@@ -95,11 +101,11 @@ func (s *scratchFiles) noteOpen(h *handle, in *fuse.OpenIn) {
 	if !hasNeverHadValue(n) || !s.takeCreation(in.NodeId, in.Pid) || !h.lock.Mode().Writes() {
 		return
 	}
-	v := h.fs.host.View()
+	v := s.host.View()
 	if v.MayBeEphemeral(n) || v.FenceOf(n.Ino, queue.EX) != state.NoFence {
 		return
 	}
-	file := &scratchFile{handle: h, mayLend: in.Flags&syscall.O_ACCMODE == syscall.O_RDWR}
+	file := &scratchFile{files: s, handle: h, mayLend: in.Flags&syscall.O_ACCMODE == syscall.O_RDWR}
 	s.add(file)
 	file.resume()
 }
@@ -150,7 +156,20 @@ func (s *scratchFiles) restore(h *handle, x *ScratchHandover) {
 	if x == nil {
 		return
 	}
-	file := &scratchFile{handle: h, mayLend: x.MayLend}
+	file := &scratchFile{files: s, handle: h, mayLend: x.MayLend}
 	file.mayBeMarked.Store(x.MayBeMarked)
 	s.add(file)
+}
+
+// pause waits for what the files do in the background, and holds back more of that until resume.
+func (s *scratchFiles) pause(ctx context.Context) error { return s.work.Pause(ctx) }
+
+func (s *scratchFiles) resume() { s.work.Resume() }
+
+// renamedBy returns the scratch file that a thread is renaming, if its process has created that.
+func (s *scratchFiles) renamedBy(ino uint64, thread uint32) *scratchFile {
+	if file := s.find(ino); file != nil && file.handle.isHolder(thread) {
+		return file
+	}
+	return nil
 }

@@ -19,11 +19,11 @@ import (
 // isSharedMemory reports whether SQLite or LMDB uses a file as shared memory, judging by its name
 // and by the other files in its directory. It is always false unless the mount has the `posix`
 // view.
-func (f *FS) isSharedMemory(ino uint64) bool {
-	if !f.rules.isWriteThrough {
+func (mp *mappings) isSharedMemory(ino uint64) bool {
+	if !mp.rules.isWriteThrough {
 		return false
 	}
-	v := f.host.View()
+	v := mp.host.View()
 	n := v.Node(ino)
 	if n == nil {
 		return false
@@ -49,8 +49,8 @@ func isLMDB(n *state.Node) bool {
 // kernel refuses shared mappings of files opened with that flag. On those kernels, a file that
 // SQLite or LMDB uses as shared memory therefore goes through the page cache, so that read(2) and
 // write(2) also see the mapped pages.
-func (f *FS) openFlags(ino uint64) uint32 {
-	if !f.kernel.AllowsDirectIOMmap() && f.isSharedMemory(ino) {
+func (mp *mappings) openFlags(ino uint64) uint32 {
+	if !mp.kernel.AllowsDirectIOMmap() && mp.isSharedMemory(ino) {
 		return 0
 	}
 	return fuse.FOPEN_DIRECT_IO
@@ -60,15 +60,15 @@ func (f *FS) openFlags(ino uint64) uint32 {
 // the file as shared memory. Mappings are not coherent across hosts, so two hosts would overwrite
 // each other's database commits. SQLite and LMDB hold a read lock while they map such a file, so an
 // overlapping lock on another host reveals the conflict.
-func (f *FS) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
-	if r.Write || !f.isSharedMemory(ino) {
+func (mp *mappings) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
+	if r.Write || !mp.isSharedMemory(ino) {
 		return false
 	}
-	own := f.host.Session()
-	for held := range f.host.View().Ranges(ino) {
+	own := mp.host.Session()
+	for held := range mp.host.View().Ranges(ino) {
 		if held.Session != own && held.Start <= r.End && r.Start <= held.End {
-			f.mappingWarnings.Do(func() {
-				f.log.Warn("refused a lock: another host uses this file as shared memory, which works on only one host at a time", "path", f.host.View().Path(ino))
+			mp.warnings.Do(func() {
+				mp.log.Warn("refused a lock: another host uses this file as shared memory, which works on only one host at a time", "path", mp.host.View().Path(ino))
 			})
 			return true
 		}

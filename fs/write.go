@@ -50,7 +50,7 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 		return scratch.write(cancel, in, data)
 	}
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		return h.writePages(cancel, in, data)
+		return f.mappings.writePages(h, cancel, in, data)
 	}
 	return f.writer.checkAndWrite(h, cancel, in, data)
 }
