@@ -8,7 +8,6 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/readcursor"
-	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -222,7 +221,7 @@ func (t *unreadFiles) refreshSizeForSeek(h *handle, in *fuse.InHeader) {
 func (f *FS) describeOneVersion(in *fuse.GetAttrIn, out *fuse.AttrOut) (*state.Node, fuse.Status) {
 	n := f.node(in.NodeId)
 	for {
-		st := f.GetAttr(nil, in, out)
+		st := f.getAttr(in, out)
 		before := n
 		if n = f.node(in.NodeId); st != fuse.OK || n == before {
 			return n, st
@@ -287,58 +286,4 @@ func (vr *valueReader) checkSizedRead(h *handle, in *fuse.ReadIn, described []re
 		return fuse.Status(syscall.ESTALE)
 	}
 	return fuse.OK
-}
-
-// noteLockRequest stops tracking a descriptor that turns out to be for a lock.
-func (f *FS) noteLockRequest(fh uint64) {
-	if f.unreadFiles.isEmpty() {
-		return
-	}
-	if h, ok := f.handles.get(fh).(*handle); ok {
-		f.unreadFiles.remove(h)
-	}
-}
-
-func (d dispatcher) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	d.noteLockRequest(in.Fh)
-	return d.FS.SetLk(cancel, in)
-}
-
-func (d dispatcher) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	d.noteLockRequest(in.Fh)
-	return d.FS.SetLkw(cancel, in)
-}
-
-func (d dispatcher) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
-	const typeBits = 0xff00
-	if in.Cmd&typeBits == ioc.CmdInfo&typeBits { // readers send others, as for isatty(3)
-		d.noteLockRequest(in.Fh)
-	}
-	return d.FS.Ioctl(cancel, in, payload, out, reply)
-}
-
-// Write also records the size that the kernel gives the file afterward.
-func (d dispatcher) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	if h, ok := d.handles.get(in.Fh).(*handle); ok && d.unreadFiles.has(h.ino) {
-		d.unreadFiles.noteKernelSize(h.ino, in.Offset+uint64(len(data)))
-		d.unreadFiles.noteWrite(h.ino, in.Pid)
-	}
-	return d.FS.Write(cancel, in, data)
-}
-
-// Flush counts the close of a writer's descriptor as a write, because it may commit a truncation.
-// It also reports an empty copy; see empty_copies.go.
-func (d dispatcher) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
-	if d.unreadFiles.isEmpty() {
-		return d.FS.Flush(cancel, in)
-	}
-	h, ok := d.handles.get(in.Fh).(*handle)
-	if ok && h.lock.Mode().Writes() && d.unreadFiles.has(h.ino) {
-		d.unreadFiles.noteWrite(h.ino, in.Pid)
-	}
-	st := d.FS.Flush(cancel, in)
-	if ok && st == fuse.OK && d.unreadFiles.hasCopiedNothing(h, &in.InHeader) {
-		return fuse.Status(syscall.ESTALE)
-	}
-	return st
 }

@@ -32,6 +32,13 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if !ok {
 		return fuse.EBADF
 	}
+	return h.requestLock(cancel, in, wait)
+}
+
+// requestLock handles flock(2) and fcntl(2).
+func (h *handle) requestLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
+	f := h.fs
+	f.unreadFiles.remove(h) // it has turned out to be for a lock
 	if h.isPlaceholder() {
 		return fuse.EINVAL
 	}
@@ -55,6 +62,9 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	}
 	return st
 }
+
+
+
 
 // flockModes maps each flock(2) operation to two lock modes. Normally, flock(2) takes a lock in the
 // first mode. If the descriptor already has a lock from OPEN or an ioctl, flock(2) instead converts

@@ -17,6 +17,11 @@ import (
 // Ioctl handles the ioctl(2) requests that package ioc defines. Like OPEN, it waits until writes
 // made through already closed descriptors have been committed, and for pending invalidations.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
+	const typeBits = 0xff00
+	isOurs := in.Cmd&typeBits == ioc.CmdInfo&typeBits // readers send others, as for isatty(3)
+	if h, ok := f.handles.get(in.Fh).(*handle); ok && isOurs {
+		f.unreadFiles.remove(h)
+	}
 	if in.Cmd == ioc.CmdEntries {
 		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
 	}

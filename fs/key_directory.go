@@ -93,7 +93,7 @@ func (f *FS) recordSetting(h *fuse.InHeader, dir *state.Node, name, value string
 	case !isOwner:
 		return fuse.EPERM
 	default:
-		return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h, Flags: xattrCreate}, name, []byte(value))
+		return f.setXAttr(&fuse.SetXAttrIn{InHeader: *h, Flags: xattrCreate}, name, []byte(value))
 	}
 
 	c.Origin = nil // the kernel does not know that this OPEN changes the directory

@@ -20,8 +20,8 @@ import (
 // follows a link only through READLINK and never caches the target, so Readlink enforces this rule.
 // Only aliases need a separate check.
 
-// Link creates a hard link. The new name must be in the same directory as the existing one.
-func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+// link creates a hard link. The new name must be in the same directory as the existing one.
+func (f *FS) link(in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	if isStandIn(in.Oldnodeid) {
 		return f.freshness.refuseStandIn(&in.InHeader)
 	}
@@ -67,15 +67,15 @@ func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	return f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
 }
 
-func (f *FS) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+func (f *FS) symlink(h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
 	if !f.rules.hasLinks || f.host.View().LocksProtectNamesIn(h.NodeId) {
 		return fuse.EPERM
 	}
 	return f.makeName(h, name, &statepb.Make{Target: []byte(target), Perm: 0o777}, out)
 }
 
-// Readlink returns the target of a symbolic link, for readlink(2) or for a path walk.
-func (f *FS) Readlink(_ <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
+// readlink returns the target of a symbolic link, for readlink(2) or for a path walk.
+func (f *FS) readlink(h *fuse.InHeader) ([]byte, fuse.Status) {
 	view := f.host.View()
 	n := view.Node(h.NodeId)
 	if n == nil {

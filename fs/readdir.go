@@ -63,9 +63,9 @@ func isLargeDir(view *state.View, dir uint64) bool {
 	return false
 }
 
-// OpenDir opens a directory. Unless the directory is large or has short-lived files, the kernel
+// openDir opens a directory. Unless the directory is large or has short-lived files, the kernel
 // caches its listing until an entry changes.
-func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+func (f *FS) openDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if st := f.refuseFlockCommand(in); st != fuse.OK {
 		return st
 	}

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"strings"
 	"syscall"
 
@@ -45,6 +46,8 @@ func (r Restrictions) String() string {
 	return strings.Join(names, ",")
 }
 
+func (r *Restrictions) isZero() bool { return *r == Restrictions{} }
+
 // isSquashed reports whether uid is the squashed user. Like root_squash and all_squash in NFS, a
 // mount can replace root or all users with that user. A request with this UID may therefore really
 // come from someone else.
@@ -75,36 +78,30 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	}
 }
 
-// restrictedFS wraps the file system of a mount that has Restrictions. Such a mount can replace the
+// restrictedFS enforces the Restrictions of a mount, if it has any. Such a mount can replace the
 // calling user, often root, with a squashed user, as NFS does. The kernel checks only the real
 // user's permissions, so restrictedFS checks those of the squashed user. That includes search
 // permission on every directory above a node, because the kernel can walk a cached path without
-// asking the daemon.
+// asking the daemon. Requests on an open file need no check, because OPEN has made it.
 //
 // stat(2) is an exception: it works even without search permission, because the kernel shares its
 // cached names among all users.
 type restrictedFS struct {
-	dispatcher
+	*FS
 	*Restrictions
 }
 
-// fileSystem returns the file system that the mount's request loop should call.
-func (f *FS) fileSystem() fuse.RawFileSystem {
-	if f.options.Restrictions == (Restrictions{}) {
-		return f.withDefaultFence(f.dispatcher())
-	}
-	return f.withDefaultFence(restrictedFS{f.dispatcher(), &f.options.Restrictions})
-}
+func (f *FS) restricted() restrictedFS { return restrictedFS{f, &f.options.Restrictions} }
 
 // userReplacer returns the function that squashes the user of each request, or nil if the mount
 // squashes nobody. The daemon's own threads are exempt.
 func (f *FS) userReplacer() func(*fuse.InHeader) {
-	r, d := &f.options.Restrictions, f.dispatcher()
+	r := &f.options.Restrictions
 	if !r.SquashRoot && !r.SquashAll {
 		return nil
 	}
 	return func(h *fuse.InHeader) {
-		if !d.isDaemonThread(h) {
+		if !f.isOwnThread(h.Pid) {
 			r.replaceUser(h)
 		}
 	}
@@ -138,7 +135,7 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 // the directories above the node. Only the squashed user needs to be checked (see [Restrictions]).
 // For any other user, attrOf returns nil and OK.
 func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
-	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
+	if !r.isSquashed(h.Uid) || r.isOwnThread(h.Pid) {
 		return nil, fuse.OK
 	}
 	if isStandIn(node) {
@@ -149,7 +146,7 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 	}
 	in, out := fuse.GetAttrIn{InHeader: *h}, fuse.AttrOut{}
 	in.NodeId = node
-	if st := r.FS.GetAttr(nil, &in, &out); st != fuse.OK {
+	if st := r.getAttr(&in, &out); st != fuse.OK {
 		return nil, st
 	}
 	return &out.Attr, fuse.OK
@@ -201,7 +198,7 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 // isReadOnly reports whether a request that modifies the node must be refused because the mount is
 // read-only. Files in .lockfs and the daemon's own threads are exempt.
 func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
-	return r.ReadOnly && !nodeid.IsControl(node) && !r.isDaemonThread(h)
+	return r.ReadOnly && !nodeid.IsControl(node) && !r.isOwnThread(h.Pid)
 }
 
 // checkSetAttr returns an error if the user may not make these attribute changes. Like chmod(2), it
@@ -266,6 +263,9 @@ func mayNonOwnerSetAttr(in *fuse.SetAttrIn, a *fuse.Attr, mayWrite bool) bool {
 // owner may always open it. This is needed because open(2) with O_CREAT can grant more access than
 // the new file's permission bits do. It is safe because the owner could change those bits anyway.
 func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
+	if r.isZero() {
+		return fuse.OK
+	}
 	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
 		return fuse.EACCES
 	}
@@ -302,144 +302,6 @@ func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status 
 	return fuse.OK
 }
 
-// The methods below check the restrictions and then delegate to the dispatcher. Requests on an open
-// handle need no check, because the restrictions were checked during OPEN.
-
-// Lookup handles a LOOKUP. It checks search permission only in .lockfs and below, where names are
-// never cached and so every access causes a LOOKUP. Elsewhere the check would be ineffective,
-// because a name that one user has looked up is cached for all users.
-func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	if nodeid.IsControl(h.NodeId) {
-		if st := r.checkPermission(h, h.NodeId, permExecute); st != fuse.OK {
-			return st
-		}
-	}
-	return r.dispatcher.Lookup(cancel, h, name, out)
-}
-
-func (r restrictedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if st := r.checkOpen(in); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.Open(cancel, in, out)
-}
-
-func (r restrictedFS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if st := r.checkPermission(&in.InHeader, in.NodeId, permRead); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.OpenDir(cancel, in, out)
-}
-
-// Access handles the ACCESS request for access(2) and chdir(2). The kernel sends this request only
-// on mounts where permission checks are left to the daemon; see fusemount.Options.
-func (r restrictedFS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
-	if in.Mask&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
-		return readOnlyStatus
-	}
-	return r.checkPermission(&in.InHeader, in.NodeId, in.Mask&7)
-}
-
-func (r restrictedFS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	if st := r.checkSetAttr(in); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.SetAttr(cancel, in, out)
-}
-
-func (r restrictedFS) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
-	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
-		return st
-	}
-	dir := r.node(in.NodeId)
-	isGroupInherited := dir != nil && dir.Perm&syscall.S_ISGID != 0
-	if r.isSquashed(in.Uid) && isGroupInherited && dir.GID != r.GID {
-		in.Mode &^= syscall.S_ISGID // the file gets a group that the user is not in
-	}
-	return r.dispatcher.Mknod(cancel, in, name, out)
-}
-
-func (r restrictedFS) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
-	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.Mkdir(cancel, in, name, out)
-}
-
-func (r restrictedFS) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.Link(cancel, in, name, out)
-}
-
-func (r restrictedFS) Symlink(cancel <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	if st := r.checkNames(h, h.NodeId, ""); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.Symlink(cancel, h, target, name, out)
-}
-
-func (r restrictedFS) Readlink(cancel <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
-	if st := r.checkPermission(h, h.NodeId, 0); st != fuse.OK {
-		return nil, st
-	}
-	return r.dispatcher.Readlink(cancel, h)
-}
-
-func (r restrictedFS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if st := r.checkNames(h, h.NodeId, name); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.Unlink(cancel, h, name)
-}
-
-func (r restrictedFS) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if st := r.checkNames(h, h.NodeId, name); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.Rmdir(cancel, h, name)
-}
-
-func (r restrictedFS) Rename(cancel <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
-	for _, st := range []fuse.Status{
-		r.checkNames(&in.InHeader, in.NodeId, oldName), r.checkNames(&in.InHeader, in.Newdir, newName), r.checkMovedDir(in, oldName),
-	} {
-		if st != fuse.OK {
-			return st
-		}
-	}
-	return r.dispatcher.Rename(cancel, in, oldName, newName)
-}
-
-func (r restrictedFS) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
-	if st := r.checkPermission(h, h.NodeId, permRead); st != fuse.OK {
-		return 0, st
-	}
-	return r.dispatcher.GetXAttr(cancel, h, name, dest)
-}
-
-func (r restrictedFS) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
-	if st := r.checkPermission(h, h.NodeId, 0); st != fuse.OK {
-		return 0, st
-	}
-	return r.dispatcher.ListXAttr(cancel, h, dest)
-}
-
-func (r restrictedFS) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
-	if st := r.checkXattrChange(&in.InHeader); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.SetXAttr(cancel, in, name, data)
-}
-
-func (r restrictedFS) RemoveXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if st := r.checkXattrChange(h); st != fuse.OK {
-		return st
-	}
-	return r.dispatcher.RemoveXAttr(cancel, h, name)
-}
-
 func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
 	if r.isReadOnly(h, h.NodeId) {
 		return readOnlyStatus
@@ -448,4 +310,36 @@ func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
 		return fuse.EPERM
 	}
 	return r.checkPermission(h, h.NodeId, permWrite)
+}
+
+// checkLookup checks search permission only in .lockfs and below, where names are never cached and so
+// every access causes a LOOKUP. Elsewhere the check would be ineffective, because a name that one user
+// has looked up is cached for all users.
+func (r restrictedFS) checkLookup(h *fuse.InHeader) fuse.Status {
+	if !nodeid.IsControl(h.NodeId) {
+		return fuse.OK
+	}
+	return r.checkPermission(h, h.NodeId, permExecute)
+}
+
+// checkNewFile is like checkNames, for a MKNOD. It also clears the set-group-ID bit in the request if
+// the file gets a group that the user is not in.
+func (r restrictedFS) checkNewFile(in *fuse.MknodIn) fuse.Status {
+	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK || !r.isSquashed(in.Uid) {
+		return st
+	}
+	dir := r.node(in.NodeId)
+	isGroupInherited := dir != nil && dir.Perm&syscall.S_ISGID != 0
+	if isGroupInherited && dir.GID != r.GID {
+		in.Mode &^= syscall.S_ISGID
+	}
+	return fuse.OK
+}
+
+func (r restrictedFS) checkRename(in *fuse.RenameIn, oldName, newName string) fuse.Status {
+	return cmp.Or(
+		r.checkNames(&in.InHeader, in.NodeId, oldName),
+		r.checkNames(&in.InHeader, in.Newdir, newName),
+		r.checkMovedDir(in, oldName),
+	)
 }

@@ -43,7 +43,7 @@ func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
 		}
 
 		in := &fuse.SetXAttrIn{InHeader: *h, Flags: xattrCreate}
-		st := f.SetXAttr(nil, in, state.XattrSlots, strconv.AppendUint(nil, uint64(a.Slots), 10))
+		st := f.setXAttr(in, state.XattrSlots, strconv.AppendUint(nil, uint64(a.Slots), 10))
 		if st != fuse.Status(syscall.EEXIST) { // another process has just set it
 			return st
 		}

@@ -12,8 +12,8 @@ import (
 func (r *rig) openAndStat(node uint64) (fh uint64) {
 	r.tb.Helper()
 	in, out := fuse.OpenIn{InHeader: header(node, 0)}, fuse.OpenOut{}
-	r.wantStatus("open", r.lock.dispatcher().Open(nil, &in, &out), fuse.OK)
-	r.wantStatus("fstat", r.lock.dispatcher().GetAttr(nil, &fuse.GetAttrIn{InHeader: in.InHeader}, new(fuse.AttrOut)), fuse.OK)
+	r.wantStatus("open", r.lock.Open(nil, &in, &out), fuse.OK)
+	r.wantStatus("fstat", r.lock.GetAttr(nil, &fuse.GetAttrIn{InHeader: in.InHeader}, new(fuse.AttrOut)), fuse.OK)
 	return out.Fh
 }
 

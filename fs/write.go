@@ -46,6 +46,10 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	if !ok {
 		return 0, fuse.EBADF
 	}
+	if f.unreadFiles.has(h.ino) {
+		f.unreadFiles.noteKernelSize(h.ino, in.Offset+uint64(len(data))) // as the kernel will have it
+		f.unreadFiles.noteWrite(h.ino, in.Pid)
+	}
 	if scratch := f.scratchFiles.of(h); scratch != nil {
 		return scratch.write(cancel, in, data)
 	}
