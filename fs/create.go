@@ -14,7 +14,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -40,9 +39,6 @@ type aliasTarget struct {
 	// that file.
 	uid uint32
 }
-
-// fallbackUmask is used for a caller whose umask the daemon cannot read.
-const fallbackUmask = 0o022
 
 // maxTryLockAttempts limits how often a try-lock starts over because its file was deleted. A few
 // attempts are normal for a distant host; see lockd/internal/keys.
@@ -149,8 +145,8 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout t
 		return 0, false, errno
 	}
 
-	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
-	op.Uid, op.Gid = newFileOwner(dir, c)
+	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: permission.NewFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
+	op.Uid, op.Gid = permission.NewFileOwner(dir, c)
 	if a.Key != alias.NoKey {
 		op.KeepsFile = a.keepsFileIn(dir)
 		op.KeyFile = !op.KeepsFile
@@ -216,38 +212,6 @@ func (nr *nameRules) checkCreation(c *lockd.Call, dir *state.Node, name string) 
 		return syscall.ENOLCK
 	}
 	return errno(nr.host.Memory().Check(c.UID, fileBytes), lockCall)
-}
-
-// newFilePerm returns the mode of a file that the given thread creates through an alias. Anyone who
-// may create the file must also be able to wait for its lock, so the mode is derived from the
-// directory's. The umask applies only in a sticky directory, whose users are meant to be protected
-// from each other.
-func newFilePerm(dir *state.Node, thread uint32) uint32 {
-	perm := dir.Perm & 0o666
-	if !permission.IsSticky(dir) {
-		return perm
-	}
-	umask, known := process.Umask(thread)
-	if !known {
-		umask = fallbackUmask
-	}
-	return perm &^ umask
-}
-
-// newFileOwner returns the owner and group of a file created through an alias. The file copies its
-// permission bits from the directory, and those bits should give access to the same users. The file
-// therefore takes the directory's group. If root creates it, the file also takes the directory's
-// owner, who could otherwise be locked out. A sticky directory follows the usual Unix rules
-// instead.
-func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
-	uid, gid = c.UID, c.GID
-	if !permission.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
-		gid = dir.GID
-	}
-	if !permission.IsSticky(dir) && uid == 0 {
-		uid = dir.UID
-	}
-	return uid, gid
 }
 
 // deleteIfUnlocked deletes an ephemeral file after the lock request for which it was created

@@ -32,9 +32,9 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 		n, errno := requests.write(f.channelCall(&in.InHeader), data)
 		return uint32(n), fuse.Status(errno)
 	}
-	if member, ok := file.(*memberFile); ok {
-		if errno := member.write(f.channelCall(&in.InHeader), data); errno != 0 {
-			return 0, fuse.Status(errno)
+	if m, ok := file.(*memberFile); ok {
+		if err := m.Write(f.channelCall(&in.InHeader), data); err != nil {
+			return 0, status(err, treeCall)
 		}
 		return uint32(len(data)), fuse.OK
 	}
