@@ -331,7 +331,7 @@ func (b *backgroundOpen) export() BackgroundOpenHandover {
 
 // importBackgroundOpen restores an open whose placeholder, and alias or channel, have been imported.
 func (f *FS) importBackgroundOpen(x BackgroundOpenHandover) {
-	h := f.handles.get(x.FileID).(*handle)
+	h := f.handles.getHandle(x.FileID)
 	f.notices.forgetFailure(h)
 
 	b := &backgroundOpen{fs: f, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}

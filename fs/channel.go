@@ -170,7 +170,7 @@ func (ch *channel) listHandles() (handles []*handle) {
 	ch.mu.Unlock()
 
 	for _, id := range fileIDs {
-		if h, ok := ch.fs.handles.get(id).(*handle); ok && !h.isPlaceholder() {
+		if h := ch.fs.handles.getHandle(id); h != nil && !h.isPlaceholder() {
 			handles = append(handles, h)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"maps"
 
 	"github.com/lockfs/lockfs/fs/internal/feed"
-	"github.com/lockfs/lockfs/lockd/memory"
 )
 
 // Suspend has waited for the channels' workers, so no lock has a request in progress or queued.
@@ -27,28 +26,29 @@ func (f *FS) exportFeed(file *feed.Feed) *FeedHandover {
 	return x
 }
 
-func (r *requestFile) export() *RequestsHandover {
+func (r *requestFile) export(map[uint32]int) FileHandover {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	x := &RequestsHandover{Lines: r.lines}
 	if r.channel != nil && !r.channel.isEnded() {
 		x.FeedID = r.channel.feed.ID()
 	}
-	return x
+	return FileHandover{Requests: x}
 }
 
 // importRequestFile returns a descriptor that importChannels has yet to link to its channel.
 func (f *FS) importRequestFile(x *RequestsHandover, uid uint32) *requestFile {
-	r := &requestFile{ledger: f.host.Memory(), lines: x.Lines, charge: memory.Charge{UID: uid}}
-	r.ledger.Set(&r.charge, cap(r.lines.Start))
+	r := f.newRequestFile(nil, uid)
+	r.lines = x.Lines
+	f.host.Memory().Set(&r.charge, cap(r.lines.Start))
 	return r
 }
 
-// importChannels must follow rejoinFeeds, so that a loss still precedes the answer that it caused.
+// importChannels must follow rejoinFeed, so that a loss still precedes the answer that it caused.
 func (f *FS) importChannels(files []FileHandover) {
 	for _, x := range files {
-		if file, ok := f.handles.get(x.ID).(*feed.Feed); ok {
-			f.importChannel(file, x)
+		if x.Feed != nil {
+			f.importChannel(f.findFeed(x.UID, x.Feed.ID), x)
 		}
 	}
 	for _, x := range files {

@@ -9,7 +9,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/requestline"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
@@ -81,7 +80,7 @@ func (f *FS) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.
 			return fuse.EAGAIN
 		}
 		// Add the descriptor first, because the OPEN must not fail once the request was made.
-		st := f.replyVirtual(in, &virtualfile.Text{}, out)
+		st := f.addUnflushedFile(in, newGeneratedFile(&f.freshness, &virtualfile.Text{}), out)
 		if st == fuse.OK {
 			ch.handleLine(c, requestline.Line{Text: []byte(a.target.name)})
 		}
@@ -99,7 +98,7 @@ func (f *FS) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.
 	ch.countDescriptor(1)
 	// A stream has no offset, which would otherwise grow past RLIMIT_FSIZE.
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_STREAM
-	return f.addFile(in, &requestFile{ledger: f.host.Memory(), channel: ch, charge: memory.Charge{UID: in.Uid}}, out)
+	return f.addFile(in, f.newRequestFile(ch, in.Uid), out)
 }
 
 // findOrStartChannel returns the channel of a feed. A new one belongs to the calling process.

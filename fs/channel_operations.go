@@ -15,10 +15,10 @@ import (
 // run carries out a request for one of the channel's locks, and answers it. The caller must have the
 // lock's turn.
 func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
-	h, ok := ch.fs.handles.get(l.fileID).(*handle)
+	h := ch.fs.handles.getHandle(l.fileID)
 	var errno syscall.Errno
 	switch {
-	case !ok:
+	case h == nil:
 		errno = syscall.ENXIO
 	case r.Verb == requestline.Release:
 		ch.release(c, l, h, r)
@@ -39,7 +39,7 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 	}
 
 	if errno != 0 {
-		if ok {
+		if h != nil {
 			h.fs.notices.reportLossFirst(c, h)
 		}
 		ch.answerFailure(r, errno)
@@ -191,7 +191,7 @@ func (ch *channel) closeHandles(marksValues bool, fileIDs ...uint64) {
 	// Choose the marks first, because one close can grant another of the requests.
 	handles := make([]*handle, 0, len(fileIDs))
 	for _, id := range fileIDs {
-		if h, ok := ch.fs.removeFile(id).(*handle); ok {
+		if h := ch.fs.removeHandle(id); h != nil {
 			h.fs.writer.setInvalidatesAtClose(h, marksValues && h.lock.Mode().Writes())
 			handles = append(handles, h)
 		}

@@ -6,16 +6,18 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/fs/internal/requestline"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// A requestFile is an open descriptor for a channel's requests. It implements virtualfile.File.
+// A requestFile is an open descriptor for a channel's requests.
 type requestFile struct {
-	ledger  *memory.Ledger
+	writeOnlyFile
+	fs      *FS
 	channel *channel // nil if it had ended before the last reload
 
 	mu     sync.Mutex // the kernel sends one WRITE at a time, so nobody waits for it
@@ -23,12 +25,17 @@ type requestFile struct {
 	charge memory.Charge // for lines
 }
 
+func (f *FS) newRequestFile(ch *channel, uid uint32) *requestFile {
+	return &requestFile{writeOnlyFile: writeOnlyFile{&f.freshness}, fs: f, channel: ch, charge: memory.Charge{UID: uid}}
+}
+
 // write makes the requests in data, and returns how many bytes it has consumed. Like a write to a
 // non-blocking pipe, it stops early if the program has too many unread answers.
-func (r *requestFile) write(c *lockd.Call, data []byte) (int, syscall.Errno) {
+func (r *requestFile) write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+	c := r.fs.channelCall(&in.InHeader)
 	ch := r.channel
 	if errno := ch.checkSender(c.PID); errno != 0 {
-		return 0, errno
+		return 0, fuse.Status(errno)
 	}
 
 	rest := data
@@ -40,39 +47,40 @@ func (r *requestFile) write(c *lockd.Call, data []byte) (int, syscall.Errno) {
 		rest = after
 	}
 	if len(rest) > 0 && len(rest) == len(data) {
-		return 0, syscall.EAGAIN
+		return 0, fuse.EAGAIN
 	}
-	return len(data) - len(rest), 0
+	return uint32(len(data) - len(rest)), fuse.OK
 }
 
 func (r *requestFile) takeLine(data []byte) (_ requestline.Line, rest []byte, isComplete bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	line, rest, isComplete := r.lines.Next(data, r.admitLine)
-	r.ledger.Set(&r.charge, cap(r.lines.Start))
+	r.fs.host.Memory().Set(&r.charge, cap(r.lines.Start))
 	return line, rest, isComplete
 }
 
 // admitLine decides whether an unfinished line may grow. The caller must hold mu.
 func (r *requestFile) admitLine(size int) syscall.Errno {
 	const escapedSize, otherFieldsSize = len(`\000`), 2048
-	if size > escapedSize*int(r.channel.fs.host.View().Limits().ValueLen)+otherFieldsSize {
+	if size > escapedSize*int(r.fs.host.View().Limits().ValueLen)+otherFieldsSize {
 		return syscall.EFBIG
 	}
-	return errno(r.ledger.TrySet(&r.charge, size), treeCall)
+	return errno(r.fs.host.Memory().TrySet(&r.charge, size), treeCall)
 }
 
-func (r *requestFile) Read(*lockd.Call, uint64, []byte) (int, syscall.Errno) { return 0, 0 }
+func (r *requestFile) flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+	r.channel.noteClose(r.fs.call(&in.InHeader, cancel))
+	return fuse.OK
+}
 
-func (r *requestFile) Poll(uint64, uint32) uint32 { return conn.PollReadable | conn.PollWritable }
-
-// Release drops an unfinished line.
-func (r *requestFile) Release() {
-	r.ledger.Set(&r.charge, 0)
+// release drops an unfinished line.
+func (r *requestFile) release(uint64) {
+	r.fs.host.Memory().Set(&r.charge, 0)
 	r.channel.countDescriptor(-1)
 }
 
-func (r *requestFile) FixedBytes() int { return 0 }
+func (r *requestFile) fixedBytes() int { return fileBytes }
 
 // handleLine makes one request. It never waits for the cluster.
 func (ch *channel) handleLine(c *lockd.Call, line requestline.Line) {

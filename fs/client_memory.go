@@ -19,21 +19,6 @@ import (
 // handleWork struct and the handle's entries in the handle table and the table of open nodes.
 const fileBytes = 512
 
-// fixedBytes returns the part of an open file's memory use that stays constant until RELEASE.
-func fixedBytes(file openFile) int {
-	bytes := fileBytes
-	switch file := file.(type) {
-	case *handle:
-		if file.isOfChannel() {
-			bytes += channelLockBytes
-		}
-	case virtualfile.File:
-		bytes += file.FixedBytes()
-	case *fixedListing:
-		bytes += file.size()
-	}
-	return bytes
-}
 
 // size returns the number of bytes that the listing's entries use.
 func (l *fixedListing) size() (bytes int) {
@@ -69,12 +54,12 @@ func (m *core) checkWriteMayWait(uid uint32) syscall.Errno {
 
 // addFile registers an open file and puts its handle ID in the reply to an OPEN or OPENDIR. If the
 // user's memory limit would be exceeded, addFile closes the file and returns an error instead.
-func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
-	if err := f.host.Memory().Check(in.Uid, fixedBytes(file)); err != nil {
-		f.closeFile(file)
+func (m *core) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
+	if err := m.host.Memory().Check(in.Uid, file.fixedBytes()); err != nil {
+		file.release(0)
 		return status(err, treeCall)
 	}
-	out.Fh = f.handles.add(file, in.Uid)
+	out.Fh = m.handles.add(file, in.Uid)
 	return fuse.OK
 }
 
@@ -116,11 +101,14 @@ func (vw *valueWriter) freeBuffers(h *handle) {
 	vw.updateCharge(h)
 }
 
-// replyVirtual completes the OPEN of a virtual file, whose contents the daemon generates.
-//
-// Such a file has no POSIX locks and no buffered writes, so it needs no FLUSH. Without one, a process
-// that only follows events can exit while the daemon is frozen.
-func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualfile.File, out *fuse.OpenOut) fuse.Status {
+// addUnflushedFile is like addFile, for a file that has no POSIX locks and no buffered writes, and so
+// needs no FLUSH. Without one, a process that only follows events can exit while the daemon is frozen.
+func (m *core) addUnflushedFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH
-	return f.addFile(in, file, out)
+	return m.addFile(in, file, out)
+}
+
+// replyVirtual completes the OPEN of a file with the given contents.
+func (f *FS) replyVirtual(in *fuse.OpenIn, contents virtualfile.File, out *fuse.OpenOut) fuse.Status {
+	return f.addUnflushedFile(in, newGeneratedFile(&f.freshness, contents), out)
 }

@@ -55,7 +55,7 @@ func TestSlowListingCopiesEntriesAndDropsView(t *testing.T) {
 	view := d.view
 	d.mu.Unlock()
 	if view != nil { // otherwise the timer has already dropped it
-		d.dropView(r.lock, view)
+		d.dropView(view)
 	}
 	if got := fmt.Sprint(list(3)); got != "[f1 f2]" || d.view != nil || r.host.Memory().ByUser()[7] <= fileBytes {
 		t.Errorf("rest of the listing = %s, view = %p, charges = %v; want [f1 f2], no view, and a charge for the copy", got, d.view, r.host.Memory().ByUser())
@@ -76,7 +76,7 @@ func TestListingOverMemoryLimitStillFailsAfterReload(t *testing.T) {
 	}
 	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
 	r.wantStatus("the first part", list(out.Fh, 0), fuse.OK)
-	x := r.lock.handles.get(out.Fh).(*dirHandle).export(r.lock)
+	x := r.lock.handles.get(out.Fh).(*dirHandle).export(nil).Dir
 	next := r.lock.handles.add(r.lock.importDir(x, 7), 7)
 	r.wantStatus("the rest", list(next, firstEntry), fuse.Status(syscall.ENOMEM))
 	r.wantStatus("a new listing", list(next, 0), fuse.OK)

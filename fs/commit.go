@@ -1,15 +1,11 @@
 package fs
 
 import (
-	"cmp"
 	"errors"
 	"syscall"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
 	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -158,22 +154,6 @@ func commitErrno(err error) syscall.Errno {
 		return e
 	}
 	return syscall.EIO
-}
-
-// Fsync commits the write buffer, regardless of which process wrote to it. If the lock has been
-// lost, it fails even if there is nothing to commit, so that the caller doesn't conclude that all
-// is well.
-func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	h, ok := f.handles.get(in.Fh).(*handle)
-	if !ok {
-		return fuse.OK
-	}
-	errno := f.writer.commit(f.call(&in.InHeader, cancel), h)
-	if errno == 0 && h.isLost(0) {
-		errno = syscall.EIO
-	}
-	f.reader.noteSync(h, process.Tgid(in.Pid))
-	return fuse.Status(cmp.Or(errno, f.writer.unreportedFailure(h)))
 }
 
 // unreportedFailure returns the error that close(2) has yet to report. It must follow a commit.

@@ -1,15 +1,12 @@
 package fs
 
 import (
-	"syscall"
-
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/lockd"
 )
 
 // This file forwards requests for .lockfs and the nodes below it to package controldir.
@@ -77,13 +74,4 @@ func (f *FS) openControlDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.O
 	return f.control.List(f.call(&in.InHeader, cancel), in.NodeId, func(entries []fuse.DirEntry) fuse.Status {
 		return f.addFile(in, &fixedListing{entries}, out)
 	})
-}
-
-// ioctlEntries handles ioc.CmdEntries, which describes the entries of an open .lockfs directory.
-func (f *FS) ioctlEntries(c *lockd.Call, in *fuse.IoctlIn, payload, reply []byte) syscall.Errno {
-	listing, ok := f.handles.get(in.Fh).(*fixedListing)
-	if !ok {
-		return syscall.ENOTTY
-	}
-	return f.control.DescribeEntries(c, in.NodeId, listing.entries, payload, reply)
 }

@@ -32,7 +32,7 @@ func (f *FS) withDefaultFence(served fuse.RawFileSystem) fuse.RawFileSystem {
 
 // guardedHandle returns the handle with the given ID if it is in the fence table, and otherwise nil.
 func (f *FS) guardedHandle(id uint64) *handle {
-	if h, ok := f.handles.get(id).(*handle); ok && h.lock.IsInFenceTable() {
+	if h := f.handles.getHandle(id); h != nil && h.lock.IsInFenceTable() {
 		return h
 	}
 	return nil
@@ -47,8 +47,8 @@ func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenO
 	if st := g.RawFileSystem.Open(cancel, in, out); st != fuse.OK {
 		return st
 	}
-	h, ok := g.fs.handles.get(out.Fh).(*handle)
-	if !ok || h.isPlaceholder() {
+	h := g.fs.handles.getHandle(out.Fh)
+	if h == nil || h.isPlaceholder() {
 		return fuse.OK
 	}
 
@@ -295,9 +295,8 @@ func (f *FS) guardImportedHandles() {
 	if !f.host.HasDefaultFence() {
 		return
 	}
-	for _, file := range f.handles.all() {
-		h, ok := file.(*handle)
-		if !ok || h.isPlaceholder() || h.isOfChannel() || h.lock.IsInFenceTable() {
+	for _, h := range filesOfKind[*handle](&f.handles) {
+		if h.isPlaceholder() || h.isOfChannel() || h.lock.IsInFenceTable() {
 			continue
 		}
 		flags := fencetable.OpenerClosed

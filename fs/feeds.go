@@ -8,7 +8,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/fs/internal/follow"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -21,7 +20,7 @@ func (f *FS) openFeed(in *fuse.OpenIn, id uint64, out *fuse.OpenOut) fuse.Status
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	return f.replyVirtual(in, file, out)
+	return f.addUnflushedFile(in, &feedFile{f, file}, out)
 }
 
 // openStreamWithFeed handles the OPEN of name@events,feed=ID,tag=N.
@@ -50,16 +49,6 @@ func (f *FS) openFollowStream(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *
 		stream.JoinFeed(file, a.Tag)
 	}
 	return f.replyVirtual(in, stream, out)
-}
-
-// readFeed handles the READ of a feed. A new holder must not find stale data in the kernel's caches,
-// so a grant waits for them. Other replies don't, because that can take seconds in a partition.
-func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, buf []byte) (fuse.ReadResult, fuse.Status) {
-	n, errno := file.Read(f.call(&in.InHeader, cancel), 0, buf[:min(len(buf), int(in.Size))])
-	if feed.HasSuccess(buf[:n]) {
-		f.freshness.awaitKernel(&in.InHeader, cancel)
-	}
-	return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
 }
 
 // requestWithFeed requests a lock whose outcome is reported by a feed. Not even a try-lock waits for
@@ -101,22 +90,6 @@ func (ln *lockNotices) joinFeed(h *handle, id, tag uint64, reportsBlocking bool)
 	ln.ensureQueue(h).feedMember = file.Join(tag, h)
 	h.notices.reportsBlocking = reportsBlocking
 	return h.notices.feedMember
-}
-
-// rejoinFeeds links handles and streams to their feeds after a reload. The handover does not say what the
-// programs have read, so every request is reported again.
-func (f *FS) rejoinFeeds(files []FileHandover) {
-	for _, x := range files {
-		if x.Stream != nil && x.Stream.FeedID != 0 {
-			f.handles.get(x.ID).(*virtualfile.NoticeStream).JoinFeed(f.findFeed(x.UID, x.Stream.FeedID), x.Stream.Tag)
-		}
-		if x.Follow != nil && x.Follow.FeedID != 0 {
-			f.handles.get(x.ID).(*follow.Stream).JoinFeed(f.findFeed(x.UID, x.Follow.FeedID), x.Follow.Tag)
-		}
-		if x.Handle != nil {
-			f.notices.rejoinFeed(f.handles.get(x.ID).(*handle), x.Handle)
-		}
-	}
 }
 
 // rejoinFeed links a handle to its feed, if any, once a reload has imported both.

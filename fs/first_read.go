@@ -116,7 +116,7 @@ func (t *unreadFiles) catchesUpAfterOpen() bool {
 func (f *FS) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	request := sizeRequest{ino: nodeid.Resource(in.NodeId), thread: in.Pid, uid: in.Uid, ledger: f.host.Memory()}
 	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
-		request.seeker, _ = f.handles.get(in.Fh()).(*handle)
+		request.seeker = f.handles.getHandle(in.Fh())
 	}
 	f.unreadFiles.beginSize(&request)
 	isForReaders := request.hasReaders

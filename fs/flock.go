@@ -12,56 +12,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// GetLk handles fcntl(2) F_GETLK.
-func (f *FS) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
-	return f.rangeLocks.testRange(cancel, in, out)
-}
 
-// SetLk handles flock(2) with LOCK_NB, and fcntl(2) F_SETLK.
-func (f *FS) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return f.setLock(cancel, in, false)
-}
 
-// SetLkw handles blocking flock(2), and fcntl(2) F_SETLKW.
-func (f *FS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return f.setLock(cancel, in, true)
-}
 
-func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
-	h, ok := f.handles.get(in.Fh).(*handle)
-	if !ok {
-		return fuse.EBADF
-	}
-	return h.requestLock(cancel, in, wait)
-}
 
-// requestLock handles flock(2) and fcntl(2).
-func (h *handle) requestLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
-	f := h.fs
-	f.unreadFiles.remove(h) // it has turned out to be for a lock
-	if h.isPlaceholder() {
-		return fuse.EINVAL
-	}
-	if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
-		return st
-	}
-	if scratch := f.scratchFiles.of(h); scratch != nil {
-		if err := scratch.makeOrdinary(f.call(&in.InHeader, cancel), wait); err != nil {
-			return status(err, flockCall)
-		}
-	}
-	if in.LkFlags&fuse.LK_FLOCK == 0 {
-		return f.rangeLocks.setRange(h, cancel, in, wait)
-	}
-
-	st := f.locks.flock(h, cancel, in, wait)
-	if st == fuse.OK && in.Lk.Typ != syscall.F_UNLCK {
-		// The lease may expire while we wait for the kernel, so check the lock afterwards.
-		f.freshness.awaitKernel(&in.InHeader, cancel)
-		st = status(f.host.CheckLock(&h.lock), flockCall)
-	}
-	return st
-}
 
 
 

@@ -33,12 +33,12 @@ func (m *core) newFlockBlocker() *dirflock.Blocker {
 
 // blockFlock keeps programs from locking a directory exclusively with flock(2) until d is closed,
 // unless the open is exempt. It must return before the reply, since that call can follow immediately.
-func (d *dirHandle) blockFlock(f *FS, in *fuse.OpenIn) fuse.Status {
+func (d *dirHandle) blockFlock(in *fuse.OpenIn) fuse.Status {
 	isListing := in.Flags&listingFlags == listingFlags
-	if f.flockBlocker == nil || isListing || f.opensLockspace(in) {
+	if d.fs.flockBlocker == nil || isListing || d.fs.opensLockspace(in) {
 		return fuse.OK
 	}
-	if err := f.flockBlocker.Block(d.ino, func() { f.park(&in.InHeader) }); err != nil {
+	if err := d.fs.flockBlocker.Block(d.ino, func() { d.fs.park(&in.InHeader) }); err != nil {
 		return fuse.Status(syscall.ENOTCONN)
 	}
 	d.blocksFlock = true

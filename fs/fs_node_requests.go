@@ -104,7 +104,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 
 	before := f.host.View()
 	st := f.open(cancel, in, out)
-	if h, ok := f.handles.get(out.Fh).(*handle); ok && st == fuse.OK {
+	if h := f.handles.getHandle(out.Fh); h != nil && st == fuse.OK {
 		f.reader.trackUnreadFile(h, in.Flags)
 		f.unreadFiles.noteChangeDuringOpen(h, before)
 		f.unreadFiles.watchForEmptyCopies(&in.InHeader)

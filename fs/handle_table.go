@@ -4,14 +4,9 @@ import (
 	"math"
 	"sync"
 
-	"github.com/lockfs/lockfs/fs/internal/feed"
-	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
 )
-
-// openFile is what a handle ID refers to: a *handle, *dirHandle, virtualfile.File or *fixedListing.
-type openFile any
 
 // handleTable assigns IDs to open files. IDs are never reused, so looking up the ID of a closed
 // file fails. The table also counts each file's fixed memory use (see fixedBytes) against the limit
@@ -38,7 +33,7 @@ type handleSlot struct {
 
 // add registers a file that uid has opened, and returns its ID, which is never 0.
 func (t *handleTable) add(file openFile, uid uint32) uint64 {
-	t.memory.Add(uid, fixedBytes(file))
+	t.memory.Add(uid, file.fixedBytes())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var index uint32
@@ -117,6 +112,12 @@ func (t *handleTable) get(id uint64) openFile {
 	return nil
 }
 
+// getHandle returns nil unless the ID is that of a handle.
+func (t *handleTable) getHandle(id uint64) *handle {
+	h, _ := t.get(id).(*handle)
+	return h
+}
+
 // replace makes the ID of one handle refer to another. It returns false if the ID is not in use.
 func (t *handleTable) replace(id uint64, h *handle) bool {
 	t.mu.Lock()
@@ -140,12 +141,19 @@ func (t *handleTable) remove(id uint64) openFile {
 		return nil
 	}
 	file := s.file
-	t.memory.Add(s.uid, -fixedBytes(file))
+	t.memory.Add(s.uid, -file.fixedBytes())
 	t.unlink(s)
 	s.file = nil
 	t.count--
 	t.free = append(t.free, uint32(id))
 	return file
+}
+
+// release removes a file from the table and closes it. It ignores an unknown ID.
+func (t *handleTable) release(id uint64) {
+	if file := t.remove(id); file != nil {
+		file.release(id)
+	}
 }
 
 // each calls yield for every open file, with mu held. It returns how many times each slot has been
@@ -174,7 +182,7 @@ func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 		if s.file == nil {
 			t.free = append(t.free, uint32(i))
 		} else {
-			t.memory.Add(s.uid, fixedBytes(s.file))
+			t.memory.Add(s.uid, s.file.fixedBytes())
 			t.count++
 			t.link(uint32(i))
 		}
@@ -193,6 +201,16 @@ func (t *handleTable) all() []openFile {
 	return files
 }
 
+// filesOfKind returns those of a table's files that have the type T, or implement it.
+func filesOfKind[T any](t *handleTable) (files []T) {
+	for _, file := range t.all() {
+		if file, isOfKind := file.(T); isOfKind {
+			files = append(files, file)
+		}
+	}
+	return files
+}
+
 func (t *handleTable) len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -204,7 +222,9 @@ func (t *handleTable) removeAll() (files []openFile) {
 	var ids []uint64
 	t.each(func(id uint64, _ openFile, _ uint32) { ids = append(ids, id) })
 	for _, id := range ids {
-		files = append(files, t.remove(id))
+		if file := t.remove(id); file != nil {
+			files = append(files, file)
+		}
 	}
 	return files
 }
@@ -234,20 +254,4 @@ func (m *core) descriptorsOf(file process.File) (open []process.Descriptor) {
 		}
 	}
 	return open
-}
-
-// closeFile closes an open file that is not in the handle table. file may be nil.
-func (f *FS) closeFile(file openFile) {
-	switch file := file.(type) {
-	case *handle:
-		f.unreadFiles.remove(file)
-		file.close()
-	case *dirHandle:
-		file.close(f)
-	case *feed.Feed:
-		f.channels.find(file).end()
-		file.Release()
-	case virtualfile.File:
-		file.Release()
-	}
 }

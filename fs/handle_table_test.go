@@ -9,20 +9,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
+// namedFile is an open file of no particular kind.
+type namedFile struct {
+	openFile
+	name string
+}
+
+func (namedFile) fixedBytes() int { return fileBytes }
+
 func TestHandles(t *testing.T) {
 	table := handleTable{memory: memory.NewLedger(quota.Limit{})}
-	a, b := table.add("a", 0), table.add("b", 0)
+	a, b := table.add(namedFile{name: "a"}, 0), table.add(namedFile{name: "b"}, 0)
 	if a == 0 || b == 0 || a == b {
 		t.Fatalf("IDs = %d and %d, want them distinct and nonzero", a, b)
 	}
-	if table.get(a) != "a" || table.get(b) != "b" || len(table.all()) != 2 {
+	if table.get(a) != (namedFile{name: "a"}) || table.get(b) != (namedFile{name: "b"}) || len(table.all()) != 2 {
 		t.Fatal("files are not found by their ids")
 	}
-	if table.remove(a) != "a" || table.remove(a) != nil || table.get(a) != nil {
+	if table.remove(a) != (namedFile{name: "a"}) || table.remove(a) != nil || table.get(a) != nil {
 		t.Fatal("an ID is still valid after its removal")
 	}
-	c := table.add("c", 0)
-	if c == a || table.get(a) != nil || table.get(c) != "c" {
+	c := table.add(namedFile{name: "c"}, 0)
+	if c == a || table.get(a) != nil || table.get(c) != (namedFile{name: "c"}) {
 		t.Fatalf("id %d was given out again", a)
 	}
 	for _, id := range []uint64{0, 1, 1 << 63, ^uint64(0)} {
@@ -49,7 +57,7 @@ func TestHandlesAreFoundByResource(t *testing.T) {
 	}
 	for _, i := range []int{1, 3, 0, 2} {
 		closed := table.remove(ids[i])
-		table.add("in the free slot", 0)
+		table.add(namedFile{name: "in the free slot"}, 0)
 		open = slices.DeleteFunc(open, func(h *handle) bool { return h == closed })
 		if !slices.Equal(table.ofResource(7), open) || !slices.Equal(table.ofResource(8), []*handle{other}) {
 			t.Fatalf("after the close of handle %d: %d handles, want %d", i, len(table.ofResource(7)), len(open))

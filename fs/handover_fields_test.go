@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/fs/internal/controldir"
-	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/fs/internal/follow"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/tests/support/handoverfields"
@@ -17,15 +16,18 @@ func TestEveryFieldIsHandedOverOrListed(t *testing.T) {
 			reflect.TypeFor[Mounted](),
 			reflect.TypeFor[aliasNode](),
 
-			// The kinds of open files; see exportFile.
+			// The kinds of open files; see openFile.
 			reflect.TypeFor[handle](),
 			reflect.TypeFor[dirHandle](),
 			reflect.TypeFor[fixedListing](),
-			reflect.TypeFor[virtualfile.Text](),
-			reflect.TypeFor[virtualfile.NoticeStream](),
-			reflect.TypeFor[feed.Feed](),
+			reflect.TypeFor[generatedFile](),
+			reflect.TypeFor[feedFile](),
 			reflect.TypeFor[requestFile](),
 			reflect.TypeFor[memberFile](),
+
+			// The contents of a generatedFile.
+			reflect.TypeFor[virtualfile.Text](),
+			reflect.TypeFor[virtualfile.NoticeStream](),
 			reflect.TypeFor[follow.Stream](),
 			reflect.TypeFor[controldir.CommandStream](),
 			reflect.TypeFor[controldir.SnapshotStream](),

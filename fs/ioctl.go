@@ -14,26 +14,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Ioctl handles the ioctl(2) requests that package ioc defines. Like OPEN, it waits until writes
-// made through already closed descriptors have been committed, and for pending invalidations.
-func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
-	const typeBits = 0xff00
-	isOurs := in.Cmd&typeBits == ioc.CmdInfo&typeBits // readers send others, as for isatty(3)
-	if h, ok := f.handles.get(in.Fh).(*handle); ok && isOurs {
-		f.unreadFiles.remove(h)
-	}
-	if in.Cmd == ioc.CmdEntries {
-		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
-	}
-	if errno, isDone := f.placeholderIoctl(in, reply); isDone {
-		return fuse.Status(errno)
-	}
-
-	c := f.call(&in.InHeader, cancel)
-	h, errno := f.ioctlHandle(c, in)
-	if errno != 0 {
-		return fuse.Status(errno)
-	}
+// serveIoctl handles an ioctl for h, which is nil if the descriptor has no handle. Like OPEN, it waits
+// until writes made through already closed descriptors have been committed, and for pending
+// invalidations.
+func (f *FS) serveIoctl(c *lockd.Call, h *handle, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if in.Cmd == ioc.CmdLease { // independent of commits and invalidations
 		return f.dispatchIoctl(nil, in.Cmd, h, payload, reply)
 	}
@@ -41,7 +25,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 	// The holder must hear of a loss immediately, so that notice waits for nothing.
 	reportsLoss := func() bool { return in.Cmd == ioc.CmdNotice && h.isLost(0) }
 	if h != nil && !reportsLoss() {
-		if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
+		if st := f.await(&in.InHeader, c.Cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
 	}
@@ -57,7 +41,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 	if in.Cmd == ioc.CmdRelease || reportsLoss() {
 		return fuse.OK
 	}
-	f.freshness.awaitKernel(&in.InHeader, cancel)
+	f.freshness.awaitKernel(&in.InHeader, c.Cancel)
 	if h != nil && needsLock(in.Cmd) && h.isLost(0) { // the lease may have expired during the waits
 		return fuse.EIO
 	}

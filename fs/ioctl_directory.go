@@ -3,8 +3,6 @@ package fs
 import (
 	"syscall"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 )
@@ -27,45 +25,39 @@ func isDirectoryIoctl(cmd uint32) bool {
 	return false
 }
 
-// ioctlHandle returns the handle for an IOCTL, or nil if the descriptor has none.
-func (f *FS) ioctlHandle(c *lockd.Call, in *fuse.IoctlIn) (*handle, syscall.Errno) {
-	switch file := f.handles.get(in.Fh).(type) {
-	case *handle:
-		return file, 0
-	case *dirHandle:
-		if isDirectoryIoctl(in.Cmd) && !f.rules.hasDomains {
-			return file.ensureLockHandle(f, c)
-		}
+func (d *dirHandle) handleForIoctl(c *lockd.Call, cmd uint32) (*handle, syscall.Errno) {
+	if !isDirectoryIoctl(cmd) || d.fs.rules.hasDomains {
+		return nil, 0
 	}
-	return nil, 0
+	return d.ensureLockHandle(c)
 }
 
 // ensureLockHandle returns the handle for the directory's lock, creating it on the first call. The
 // first caller's permissions on the directory determine which locks can be taken through that
 // handle.
-func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Errno) {
+func (d *dirHandle) ensureLockHandle(c *lockd.Call) (*handle, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if h, ok := f.handles.get(d.lockID).(*handle); ok {
+	if h := d.fs.handles.getHandle(d.lockID); h != nil {
 		return h, 0
 	}
 
-	n := f.host.View().Node(d.ino)
+	n := d.fs.host.View().Node(d.ino)
 	switch {
 	case n == nil:
 		return nil, syscall.ESTALE
-	case !f.permissions.VisibilityOf(c).User.MaySearch(n): // same as opening DIR/.lock
+	case !d.fs.permissions.VisibilityOf(c).User.MaySearch(n): // same as opening DIR/.lock
 		return nil, syscall.EACCES
 	}
-	if err := f.host.Memory().Check(c.UID, fileBytes); err != nil {
+	if err := d.fs.host.Memory().Check(c.UID, fileBytes); err != nil {
 		return nil, errno(err, lockCall)
 	}
 
-	h := &handle{fs: f, ino: d.ino, permissions: f.permissions.OnFile(c, n, 0)}
+	h := &handle{fs: d.fs, ino: d.ino, permissions: d.fs.permissions.OnFile(c, n, 0)}
 	h.initLock(d.ino, d.opener, d.openedAt)
 	h.lock.OpenerUID = c.UID
-	f.host.NoteHeirClose(&h.lock) // without FLUSH, we never see an heir's close
-	f.openNodes.Add(d.ino, c.UID, false)
-	d.lockID = f.handles.add(h, c.UID)
+	d.fs.host.NoteHeirClose(&h.lock) // without FLUSH, we never see an heir's close
+	d.fs.openNodes.Add(d.ino, c.UID, false)
+	d.lockID = d.fs.handles.add(h, c.UID)
 	return h, 0
 }

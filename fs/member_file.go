@@ -5,13 +5,37 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/member"
-	"github.com/lockfs/lockfs/lockd"
 )
 
-// A memberFile is an open DIR/.lock@nl,member=ID/NAME. It implements virtualfile.File.
-type memberFile struct{ *member.File }
+// A memberFile is an open DIR/.lock@nl,member=ID/NAME.
+type memberFile struct {
+	writeOnlyFile
+	mount        *core
+	registration *member.File
+}
+
+func (f *FS) newMemberFile(registration *member.File) *memberFile {
+	return &memberFile{writeOnlyFile: writeOnlyFile{&f.freshness}, mount: f.core, registration: registration}
+}
+
+// write relies on the kernel to send one WRITE at a time.
+func (m *memberFile) write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+	if err := m.registration.Write(m.mount.channelCall(&in.InHeader), data); err != nil {
+		return 0, status(err, treeCall)
+	}
+	return uint32(len(data)), fuse.OK
+}
+
+func (m *memberFile) fixedBytes() int { return fileBytes + m.registration.FixedBytes() }
+
+func (m *memberFile) release(uint64) { m.registration.Release() }
+
+func (m *memberFile) export(map[uint32]int) FileHandover {
+	return FileHandover{Member: m.registration.Export()}
+}
+
+func (m *memberFile) resume() { m.registration.Resume() }
 
 func (f *FS) openMember(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	switch access := in.Flags & syscall.O_ACCMODE; {
@@ -27,9 +51,5 @@ func (f *FS) openMember(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.St
 	file := f.members.Open(member.Target{Dir: a.target.dir, Name: a.target.name, ID: a.MemberID, UID: in.Uid})
 	// A stream has no offset, which would otherwise grow past RLIMIT_FSIZE.
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_STREAM | fuse.FOPEN_NOFLUSH
-	return f.addFile(in, &memberFile{file}, out)
+	return f.addFile(in, f.newMemberFile(file), out)
 }
-
-func (m *memberFile) Read(*lockd.Call, uint64, []byte) (int, syscall.Errno) { return 0, 0 }
-
-func (m *memberFile) Poll(uint64, uint32) uint32 { return conn.PollReadable | conn.PollWritable }

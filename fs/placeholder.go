@@ -23,13 +23,22 @@ func (f *FS) newPlaceholder(in *fuse.OpenIn) *handle {
 	return h
 }
 
+// removeHandle takes a handle out of the handle table, and stops its background open, if any. It returns
+// nil if the ID is unknown.
+func (f *FS) removeHandle(id uint64) *handle {
+	h, ok := f.handles.remove(id).(*handle)
+	if ok && h.isPlaceholder() {
+		f.backgroundOpens.withdraw(id)
+	}
+	return h
+}
+
 func (h *handle) isPlaceholder() bool { return h.ino == placeholderIno }
 
 // placeholderIoctl answers the ioctls that would need a placeholder's file. If isDone is false, the
 // ioctl proceeds as usual, with the handle that the descriptor has by then.
-func (f *FS) placeholderIoctl(in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, isDone bool) {
-	h, ok := f.handles.get(in.Fh).(*handle)
-	if !ok || !h.isPlaceholder() || !isHandleIoctl(in.Cmd) || len(reply) < ioc.Size(in.Cmd) {
+func (f *FS) placeholderIoctl(h *handle, in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, isDone bool) {
+	if !h.isPlaceholder() || !isHandleIoctl(in.Cmd) || len(reply) < ioc.Size(in.Cmd) {
 		return 0, false
 	}
 
@@ -42,7 +51,7 @@ func (f *FS) placeholderIoctl(in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, 
 	case ioc.CmdCancel, ioc.CmdRelease:
 		if f.backgroundOpens.withdraw(in.Fh) {
 			h.Notice(notice.Notice{Kind: notice.Failed, Err: syscall.ECANCELED})
-		} else if f.handles.get(in.Fh) != openFile(h) {
+		} else if f.handles.getHandle(in.Fh) != h {
 			return 0, false
 		}
 		ioc.Token{}.Encode(reply)

@@ -4,24 +4,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
-	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
-
-// Poll returns the poll(2) events that are currently pending on a descriptor. See [conn.Poller].
-func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
-	switch file := f.handles.get(fh).(type) {
-	case *handle:
-		f.notices.notePoll(file, kh, flags)
-		if file.isPlaceholder() && f.handles.get(fh) != openFile(file) {
-			return f.Poll(fh, kh, flags, 0) // its replacement may not have taken over kh
-		}
-		return f.notices.pollEvents(file)
-	case virtualfile.File:
-		return file.Poll(kh, flags)
-	}
-	return unix.POLLNVAL
-}
 
 // notePoll registers a poller. It must be called before the events are computed, so that no wakeup
 // is missed.

@@ -181,11 +181,7 @@ func (ro *rangeOwners) ownersWith(h *handle, owners ...uint64) []uint64 {
 // testRange handles F_GETLK. It reports the holder's PID if the holder is on this host, and 0
 // otherwise (`lockfs why` shows remote holders). The read is linearizable, because the caller may
 // have learned of a lock or its release from another host.
-func (rl *rangeLocks) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
-	h, ok := rl.handles.get(in.Fh).(*handle)
-	if !ok {
-		return fuse.EBADF
-	}
+func (rl *rangeLocks) testRange(h *handle, cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
 	if err := rl.host.CheckLease(); err != nil {
 		return status(lockd.ErrLost, rangeCall)
 	}

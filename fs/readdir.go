@@ -18,6 +18,7 @@ import (
 // The handle keeps a state.View for that purpose, but a view keeps all of its values in memory.
 // After maxViewTime, the handle therefore copies the entries and drops the view.
 type dirHandle struct {
+	fs *FS
 	ino      uint64
 	opener   uint32        // thread ID
 	openedAt time.Duration // on the host's clock
@@ -90,8 +91,8 @@ func (f *FS) openDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	if f.mayCacheListing(n) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
-	d := &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}
-	if st := d.blockFlock(f, in); st != fuse.OK {
+	d := &dirHandle{fs: f, ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}
+	if st := d.blockFlock(in); st != fuse.OK {
 		return st
 	}
 	return f.addFile(in, d, out)
@@ -104,82 +105,41 @@ func (f *FS) mayCacheListing(dir *state.Node) bool {
 	return !dir.HasShortLivedFiles() && !isLargeDir(f.host.View(), dir.Ino)
 }
 
-// ReadDir lists a directory. It omits the virtual names: .lockfs, aliases and .lock. A real file
-// named .lock is listed, however.
-func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	return f.readEntries(in, out.AddDirEntry)
-}
 
-// ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` one
-// request per entry. The kernel keeps sending READDIRPLUS as long as the program keeps accessing
-// the entries.
-//
-// The attributes come from the current state, even if the listing is older. If the kernel cached
-// outdated attributes, no invalidation would follow to correct them. An entry gets no attributes if
-// its name refers to a different node in the current state, or if the kernel must not cache that
-// name.
-func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	return f.readEntries(in, func(e fuse.DirEntry) bool {
-		view := f.host.View()
-		entry := out.AddDirLookupEntry(e)
-		if entry == nil {
-			return false
-		}
-		n := view.Node(e.Ino)
-		isStillAtName := n != nil && n.Parent == in.NodeId && n.HasName(e.Name)
-		if isStillAtName && !view.MayBeEphemeral(n) {
-			f.fillEntry(entry, n.Ino, n)
-		}
-		return true
-	})
-}
 
 // addEntry adds an entry to a reply. It returns false if the reply is full.
 type addEntry func(fuse.DirEntry) bool
 
-// readEntries fails for a directory of the tree if the host has no lease. OPENDIR must not, because
-// a directory's descriptor can also request its lock.
-func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
-	if in.Offset == 0 {
-		if st := f.freshness.awaitIfLinearizable(&in.InHeader); st != fuse.OK {
-			return st
-		}
+// readDir fails if the host has no lease. OPENDIR must not, because a directory's descriptor can also
+// request its lock.
+func (d *dirHandle) readDir(in *fuse.ReadIn, add addEntry) fuse.Status {
+	if err := d.fs.host.CheckView(); err != nil {
+		return status(err, treeCall)
 	}
-
-	switch d := f.handles.get(in.Fh).(type) {
-	case *dirHandle:
-		if err := f.host.CheckView(); err != nil {
-			return status(err, treeCall)
-		}
-		if d.isFarSeek(in.Offset) {
-			f.park(&in.InHeader)
-		}
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.isDropped && in.Offset > 0 {
-			return status(memory.ErrLimit, treeCall)
-		}
-		d.list(f, in.Offset, add)
-		return fuse.OK
-	case *fixedListing:
-		d.readDir(in.Offset, add)
-		return fuse.OK
+	if d.isFarSeek(in.Offset) {
+		d.fs.park(&in.InHeader)
 	}
-	return fuse.EBADF
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isDropped && in.Offset > 0 {
+		return status(memory.ErrLimit, treeCall)
+	}
+	d.list(in.Offset, add)
+	return fuse.OK
 }
 
-func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
+func (d *dirHandle) list(offset uint64, add addEntry) {
 	if offset > 0 && d.listingCopy != nil {
-		d.listingCopy.readDir(offset, add)
+		d.listingCopy.list(offset, add)
 		return
 	}
 	if offset == 0 || d.view == nil {
-		d.resetListing(f)
-		view := f.host.View()
+		d.resetListing()
+		view := d.fs.host.View()
 		d.view = view
 		d.nextOffset = firstEntry
 		d.lastName = ""
-		d.viewTimer = time.AfterFunc(maxViewTime, func() { d.dropView(f, view) })
+		d.viewTimer = time.AfterFunc(maxViewTime, func() { d.dropView(view) })
 	}
 
 	dir := d.view.Node(d.ino)
@@ -195,16 +155,16 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 
 	d.seek(max(offset, firstEntry))
 	for name, n := range d.view.Entries(d.ino, d.lastName) {
-		if !f.dlmfs.isListed(n.Ino) {
+		if !d.fs.dlmfs.isListed(n.Ino) {
 			d.nextOffset++
 			d.lastName = name
 			continue
 		}
 		ino, mode := n.Ino, fileType(n)
 		shownName := name
-		if name == lockName && f.nameRules.isShadowedDir(d.view, d.ino, shadowedDirName) {
+		if name == lockName && d.fs.nameRules.isShadowedDir(d.view, d.ino, shadowedDirName) {
 			shownName = shadowedDirName
-		} else if f.isLockName(name) {
+		} else if d.fs.isLockName(name) {
 			ino, mode = d.ino|nodeid.LockFileBit, syscall.S_IFREG
 		}
 		if !add(fuse.DirEntry{Name: shownName, Ino: ino, Mode: mode, Off: d.nextOffset + 1}) {
@@ -217,26 +177,31 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 
 // resetListing frees the source of the current listing, which is either a state.View or a copy of
 // the directory's entries. The caller must hold mu.
-func (d *dirHandle) resetListing(f *FS) {
+func (d *dirHandle) resetListing() {
 	if d.viewTimer != nil {
 		d.viewTimer.Stop()
 	}
 	d.view = nil
 	d.listingCopy = nil
 	d.isDropped = false
-	f.host.Memory().Set(&d.charge, 0)
+	d.fs.host.Memory().Set(&d.charge, 0)
 }
 
-func (d *dirHandle) close(f *FS) {
+func (d *dirHandle) release(uint64) {
 	d.mu.Lock()
-	d.resetListing(f)
+	d.resetListing()
 	lockID := d.lockID
 	d.mu.Unlock()
-	f.closeFile(f.handles.remove(lockID))
+	d.fs.handles.release(lockID)
 	if d.blocksFlock {
-		f.flockBlocker.Unblock(d.ino)
+		d.fs.flockBlocker.Unblock(d.ino)
 	}
 }
+
+func (d *dirHandle) fixedBytes() int { return fileBytes }
+
+// noteSessionLoss invalidates the cached listing.
+func (d *dirHandle) noteSessionLoss() { d.fs.invalidations.Inode(0, d.ino, 0, 0) }
 
 // isFarSeek reports whether reaching the offset requires skipping many entries. Such a seek is
 // slow, so another goroutine should take over reading from the kernel in the meantime.
@@ -262,14 +227,18 @@ func (d *dirHandle) seek(offset uint64) {
 	}
 }
 
-func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
 // fixedListing is an immutable list of directory entries. It serves as the open file for a
 // directory in .lockfs, and as a dirHandle's copy of its entries. Entries with an empty name are
 // skipped.
 type fixedListing struct{ entries []fuse.DirEntry }
 
-func (l *fixedListing) readDir(offset uint64, add addEntry) {
+func (l *fixedListing) readDir(in *fuse.ReadIn, add addEntry) fuse.Status {
+	l.list(in.Offset, add)
+	return fuse.OK
+}
+
+func (l *fixedListing) list(offset uint64, add addEntry) {
 	for i := offset; i < uint64(len(l.entries)); i++ {
 		e := l.entries[i]
 		e.Off = i + 1
@@ -277,4 +246,12 @@ func (l *fixedListing) readDir(offset uint64, add addEntry) {
 			return
 		}
 	}
+}
+
+func (l *fixedListing) fixedBytes() int { return fileBytes + l.size() }
+
+func (l *fixedListing) release(uint64) {}
+
+func (l *fixedListing) export(map[uint32]int) FileHandover {
+	return FileHandover{Dir: &DirHandover{Entries: l.entries}}
 }

@@ -28,9 +28,9 @@ type listingCopies struct {
 // dropView copies a directory's entries out of the state.View that is being listed, so that the
 // view can be freed. It must not hold d.mu while copying. A READDIR waits for that mutex without
 // parking, so holding it would stall the whole mount.
-func (d *dirHandle) dropView(f *FS, view *state.View) {
-	f.listingCopies.mu.Lock()
-	defer f.listingCopies.mu.Unlock()
+func (d *dirHandle) dropView(view *state.View) {
+	d.fs.listingCopies.mu.Lock()
+	defer d.fs.listingCopies.mu.Unlock()
 
 	d.mu.Lock()
 	charge := memory.Charge{UID: d.charge.UID}
@@ -41,8 +41,8 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	}
 
 	var copied *fixedListing
-	if f.chargeListing(&charge, view, d.ino) == nil {
-		copied = f.copyListing(view, d.ino)
+	if d.fs.chargeListing(&charge, view, d.ino) == nil {
+		copied = d.fs.copyListing(view, d.ino)
 	}
 
 	d.mu.Lock()
@@ -56,7 +56,7 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 			return
 		}
 	}
-	f.host.Memory().Set(&charge, 0)
+	d.fs.host.Memory().Set(&charge, 0)
 }
 
 // chargeListing measures a directory's listing, and charges a user for the memory that a copy will
@@ -89,8 +89,8 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 // empty name.
 func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
 	var list []fuse.DirEntry
-	all := dirHandle{ino: dir, view: view, nextOffset: firstEntry}
-	all.list(f, 1, func(e fuse.DirEntry) bool {
+	all := dirHandle{fs: f, ino: dir, view: view, nextOffset: firstEntry}
+	all.list(1, func(e fuse.DirEntry) bool {
 		list = append(list, make([]fuse.DirEntry, int(e.Off)-1-len(list))...)
 		list = append(list, e)
 		return true

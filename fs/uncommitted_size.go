@@ -161,7 +161,7 @@ func (ks *kernelSizes) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
 
 	isWriter, mustKeepKernelSize := false, u.isPinned
 	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
-		isWriter = ks.handles.get(in.Fh()) == openFile(u.writer)
+		isWriter = ks.handles.getHandle(in.Fh()) == u.writer
 	} else {
 		ks.park(&in.InHeader)
 		call := process.StatCallOf(in.Pid)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -22,41 +21,6 @@ type valueWriter struct {
 	unlinked    *unlinkedFiles
 
 	markCounts markCounts
-}
-
-// Write writes to the handle's write buffer, which is committed later (see commit.go). In the posix
-// mount view, each write is committed immediately.
-func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	file := f.handles.get(in.Fh)
-	if requests, ok := file.(*requestFile); ok {
-		n, errno := requests.write(f.channelCall(&in.InHeader), data)
-		return uint32(n), fuse.Status(errno)
-	}
-	if m, ok := file.(*memberFile); ok {
-		if err := m.Write(f.channelCall(&in.InHeader), data); err != nil {
-			return 0, status(err, treeCall)
-		}
-		return uint32(len(data)), fuse.OK
-	}
-	if w, ok := file.(virtualfile.WritableFile); ok {
-		n, errno := w.Write(data)
-		return uint32(n), fuse.Status(errno)
-	}
-	h, ok := file.(*handle)
-	if !ok {
-		return 0, fuse.EBADF
-	}
-	if f.unreadFiles.has(h.ino) {
-		f.unreadFiles.noteKernelSize(h.ino, in.Offset+uint64(len(data))) // as the kernel will have it
-		f.unreadFiles.noteWrite(h.ino, in.Pid)
-	}
-	if scratch := f.scratchFiles.of(h); scratch != nil {
-		return scratch.write(cancel, in, data)
-	}
-	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		return f.mappings.writePages(h, cancel, in, data)
-	}
-	return f.writer.checkAndWrite(h, cancel, in, data)
 }
 
 func (vw *valueWriter) checkAndWrite(h *handle, cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
@@ -223,14 +187,6 @@ func (vw *valueWriter) lockToWrite(h *handle, in *fuse.InHeader, cancel <-chan s
 	}
 }
 
-// resize handles ftruncate(2) in a mount view that buffers writes.
-func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
-	if scratch := h.fs.scratchFiles.of(h); scratch != nil {
-		return scratch.resize(cancel, in)
-	}
-	return h.fs.writer.resizeBuffer(h, cancel, in)
-}
-
 func (vw *valueWriter) resizeBuffer(h *handle, cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
@@ -258,9 +214,4 @@ func (vw *valueWriter) resizeUnbuffered(c *lockd.Call, h *handle, in *fuse.SetAt
 	vw.endWriteRun(h, in)
 	owner := resizeOwner(in)
 	return status(vw.commitUnbuffered(c, h, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), treeCall)
-}
-
-// Fallocate is not supported. posix_fallocate(3) falls back to writing zeros.
-func (f *FS) Fallocate(<-chan struct{}, *fuse.FallocateIn) fuse.Status {
-	return fuse.Status(syscall.EOPNOTSUPP)
 }

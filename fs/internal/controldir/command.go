@@ -182,7 +182,7 @@ func (s *CommandStream) start(line string) syscall.Errno {
 		command.response = s.chargeResponse(text)
 		close(command.done)
 		s.mu.Unlock()
-		s.WakePollers()
+		s.Wake()
 	})
 	return 0
 }
@@ -246,8 +246,8 @@ func (s *CommandStream) Poll(kh uint64, flags uint32) uint32 {
 	return conn.PollReadable | conn.PollWritable
 }
 
-// WakePollers makes programs that are polling the stream check it again.
-func (s *CommandStream) WakePollers() { s.fs.options.Kernel.Wake(&s.waiters) }
+// Wake makes programs that are polling the stream check it again.
+func (s *CommandStream) Wake() { s.fs.options.Kernel.Wake(&s.waiters) }
 
 func (s *CommandStream) FixedBytes() int { return maxCommandLine }
 
