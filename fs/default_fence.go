@@ -1,6 +1,3 @@
-// This file tells the default fence what programs do with their descriptors, which decides whether a
-// holder is terminated when it loses its lock. See package fencetable.
-
 package fs
 
 import (
@@ -16,72 +13,59 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// guardedFS observes the requests of a mount whose host has the default fence.
-type guardedFS struct {
-	fuse.RawFileSystem
-	fs *FS
+// defaultFence tells the host's default fence what programs do with their descriptors, which decides
+// whether a holder is terminated when it loses its lock. The record of that is in each handle's lock;
+// see package fencetable.
+type defaultFence struct {
+	*core
+	emptyFiles   *emptyFiles
+	notices      *lockNotices
+	rangeOwners  *rangeOwners
+	scratchFiles *scratchFiles
 }
 
-// withDefaultFence wraps the file system that the request loop is going to serve.
-func (f *FS) withDefaultFence(served fuse.RawFileSystem) fuse.RawFileSystem {
-	if !f.host.HasDefaultFence() {
-		return served
-	}
-	return guardedFS{served, f}
+// isGuarded reports whether the default fence follows what a program does with a handle.
+func (df *defaultFence) isGuarded(h *handle) bool {
+	return h.lock.IsInFenceTable() && df.host.HasDefaultFence()
 }
 
-// guardedHandle returns the handle with the given ID if it is in the fence table, and otherwise nil.
-func (f *FS) guardedHandle(id uint64) *handle {
-	if h := f.handles.getHandle(id); h != nil && h.lock.IsInFenceTable() {
-		return h
-	}
-	return nil
-}
-
-// Open adds a descriptor to the fence table before any process has it. It skips background opens,
-// whose programs must watch the descriptor to learn of the grant.
-func (g guardedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if err := g.checkOpen(in); err != nil {
-		return status(err, lockCall)
-	}
-	if st := g.RawFileSystem.Open(cancel, in, out); st != fuse.OK {
-		return st
-	}
-	h := g.fs.handles.getHandle(out.Fh)
-	if h == nil || h.isPlaceholder() {
-		return fuse.OK
+// guard adds a descriptor to the fence table before any process has it. It skips background opens,
+// whose programs must watch the descriptor to learn of the grant. If it returns an error, the OPEN must
+// fail.
+func (df *defaultFence) guard(h *handle, in *fuse.OpenIn) error {
+	if !df.host.HasDefaultFence() || h.isPlaceholder() {
+		return nil
 	}
 
 	flags := [...]fencetable.Flags{fencetable.Readable, fencetable.Writable, fencetable.Readable | fencetable.Writable, 0}[in.Flags&syscall.O_ACCMODE]
 	hasListener := false
 	if nodeid.IsAlias(in.NodeId) {
-		a, _ := g.fs.aliases.Get(in.NodeId)
+		a, _ := df.aliases.Get(in.NodeId)
 		if a.Background {
-			return fuse.OK
+			return nil
 		}
 		flags |= fencetable.Alias
 		hasListener = a.FeedID != 0
 	} else if h.hasOwnMode() {
-		flags |= g.usesOfPlainOpen(h, in.Flags)
+		flags |= df.usesOfPlainOpen(h, in.Flags)
 	}
-	g.fs.host.GuardDescriptor(&h.lock, flags, hasListener)
+	df.host.GuardDescriptor(&h.lock, flags, hasListener)
 	h.lock.NoteResumed()
 
 	if !hasListener && h.isLost(0) { // lost before the guard could know of it
-		g.OpenFailed(in.NodeId, out.Fh)
-		return fuse.EIO
+		return lockd.ErrLost
 	}
-	return fuse.OK
+	return nil
 }
 
 // usesOfPlainOpen describes an open that has taken a lock without naming a mode. One that appends, or
 // has created a scratch file, is only output. A write-only one may turn out to be.
-func (g guardedFS) usesOfPlainOpen(h *handle, openFlags uint32) fencetable.Flags {
+func (df *defaultFence) usesOfPlainOpen(h *handle, openFlags uint32) fencetable.Flags {
 	uses := fencetable.Plain
 	if openFlags&syscall.O_ACCMODE == syscall.O_WRONLY {
 		uses |= fencetable.GuardsValue
 	}
-	if openFlags&syscall.O_APPEND != 0 || g.fs.scratchFiles.of(h) != nil {
+	if openFlags&syscall.O_APPEND != 0 || df.scratchFiles.of(h) != nil {
 		uses |= fencetable.Unasked
 	}
 	return uses
@@ -89,31 +73,34 @@ func (g guardedFS) usesOfPlainOpen(h *handle, openFlags uint32) fencetable.Flags
 
 // checkOpen refuses an OPEN that asks for an exclusive lock, if its holder would have to be terminated
 // after a loss and the guard could not do that.
-func (g guardedFS) checkOpen(in *fuse.OpenIn) error {
+func (df *defaultFence) checkOpen(in *fuse.OpenIn) error {
+	if !df.host.HasDefaultFence() {
+		return nil
+	}
 	// A write-only open is served, because it usually only stores a value.
 	if nodeid.IsControl(in.NodeId) || in.Flags&syscall.O_ACCMODE == syscall.O_WRONLY {
 		return nil
 	}
 	if nodeid.IsAlias(in.NodeId) {
-		return g.checkAliasOpen(in)
+		return df.checkAliasOpen(in)
 	}
 
 	// The flags of a caller that is out of reach are unknown, so a new file may have been created with
 	// O_EXCL, as by `sed -i`.
 	ino := nodeid.Resource(in.NodeId)
 	isReadWrite := in.Flags&(syscall.O_ACCMODE|syscall.O_APPEND) == syscall.O_RDWR
-	isNew := g.fs.emptyFiles.isJustCreated(ino)
-	if !isReadWrite || isNew || !g.fs.rules.openModes[syscall.O_RDWR].Writes() {
+	isNew := df.emptyFiles.isJustCreated(ino)
+	if !isReadWrite || isNew || !df.rules.openModes[syscall.O_RDWR].Writes() {
 		return nil
 	}
-	return g.fs.host.CheckReach(in.Pid, in.Uid, ino)
+	return df.host.CheckReach(in.Pid, in.Uid, ino)
 }
 
-func (g guardedFS) checkAliasOpen(in *fuse.OpenIn) error {
+func (df *defaultFence) checkAliasOpen(in *fuse.OpenIn) error {
 	if process.CheckReach(in.Pid) == nil {
 		return nil
 	}
-	a, ok := g.fs.aliases.Get(in.NodeId)
+	a, ok := df.aliases.Get(in.NodeId)
 	isExclusiveRequest := ok && a.Kind == alias.Lock && a.Mode.Writes() && !a.Held
 	isListening := a.Grace != 0 || a.FeedID != 0 || a.Task != 0 || a.Background
 	outlivesLoss := a.Flags&(ioc.Persistent|ioc.Adopt) != 0
@@ -121,65 +108,42 @@ func (g guardedFS) checkAliasOpen(in *fuse.OpenIn) error {
 		return nil
 	}
 	ino := nodeid.Resource(a.node)
-	if g.fs.host.View().Node(ino) == nil { // the open is going to create the file
+	if df.host.View().Node(ino) == nil { // the open is going to create the file
 		ino = a.target.dir
 	}
-	return g.fs.host.CheckReach(in.Pid, in.Uid, ino)
+	return df.host.CheckReach(in.Pid, in.Uid, ino)
 }
 
-// OpenFailed implements conn's observer of undelivered replies.
-func (g guardedFS) OpenFailed(node, fh uint64) {
-	g.forget(fh)
-	g.fs.OpenFailed(node, fh)
-}
-
-func (g guardedFS) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
-	h := g.fs.guardedHandle(in.Fh)
-	g.RawFileSystem.Release(cancel, in) // first, because it drops byte ranges that refer to the record
-	if h != nil {
-		g.fs.host.ForgetDescriptor(&h.lock)
+// forget takes a descriptor out of the fence table.
+func (df *defaultFence) forget(h *handle) {
+	if df.isGuarded(h) {
+		df.host.ForgetDescriptor(&h.lock)
 	}
 }
 
-func (g guardedFS) forget(fh uint64) {
-	if h := g.fs.guardedHandle(fh); h != nil {
-		g.fs.host.ForgetDescriptor(&h.lock)
+func (df *defaultFence) noteClose(h *handle, thread uint32) {
+	if df.isGuarded(h) {
+		df.host.RecordClose(&h.lock, thread)
 	}
 }
 
-func (g guardedFS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
-	if h := g.fs.guardedHandle(in.Fh); h != nil {
-		g.fs.host.RecordClose(&h.lock, in.Pid)
-	}
-	return g.RawFileSystem.Flush(cancel, in)
-}
-
-func (g guardedFS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	if h := g.fs.guardedHandle(in.Fh); h != nil {
+func (df *defaultFence) noteWrite(h *handle) {
+	if df.isGuarded(h) {
 		h.lock.SetUse(fencetable.Written)
 	}
-	return g.RawFileSystem.Write(cancel, in, data)
 }
 
-func (g guardedFS) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return g.setLock(in, func() fuse.Status { return g.RawFileSystem.SetLk(cancel, in) })
-}
-
-func (g guardedFS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return g.setLock(in, func() fuse.Status { return g.RawFileSystem.SetLkw(cancel, in) })
-}
-
-func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Status {
-	h := g.fs.guardedHandle(in.Fh)
-	if h == nil {
+// followLockCall runs the request of a flock(2) or fcntl(2), and records what it means for the fence.
+func (df *defaultFence) followLockCall(h *handle, in *fuse.LkIn, request func() fuse.Status) fuse.Status {
+	if !df.isGuarded(h) {
 		return request()
 	}
-	if err := g.checkLockCall(h, in); err != nil {
+	if err := df.checkLockCall(h, in); err != nil {
 		return status(err, flockCall)
 	}
 	switch {
 	case in.LkFlags&fuse.LK_FLOCK == 0:
-		return g.setRange(h, in, request)
+		return df.followRangeCall(h, in, request)
 	case in.Lk.Typ == syscall.F_UNLCK:
 		return request()
 	}
@@ -199,22 +163,22 @@ func (g guardedFS) setLock(in *fuse.LkIn, request func() fuse.Status) fuse.Statu
 }
 
 // checkLockCall is like checkOpen, for flock(2) and fcntl(2).
-func (g guardedFS) checkLockCall(h *handle, in *fuse.LkIn) error {
-	if in.Lk.Typ != syscall.F_WRLCK || process.CheckReach(in.Pid) == nil || g.fs.host.HasListener(&h.lock) {
+func (df *defaultFence) checkLockCall(h *handle, in *fuse.LkIn) error {
+	if in.Lk.Typ != syscall.F_WRLCK || process.CheckReach(in.Pid) == nil || df.host.HasListener(&h.lock) {
 		return nil
 	}
-	return g.fs.host.CheckReach(in.Pid, in.Uid, h.ino)
+	return df.host.CheckReach(in.Pid, in.Uid, h.ino)
 }
 
-func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status) fuse.Status {
+func (df *defaultFence) followRangeCall(h *handle, in *fuse.LkIn, request func() fuse.Status) fuse.Status {
 	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End, PID: in.Lk.Pid}
 	if in.Lk.Typ == syscall.F_UNLCK {
-		g.fs.host.UnguardRange(h.ino, r) // first, because the unlock waits for a quorum
-		g.followRanges(h)
+		df.host.UnguardRange(h.ino, r) // first, because the unlock waits for a quorum
+		df.followRanges(h)
 		return request()
 	}
 	// A shared range withdraws the request of a plain open only if it replaces an exclusive one.
-	mayChangeRequest := r.Write || g.hasExclusiveRange(h)
+	mayChangeRequest := r.Write || df.hasExclusiveRange(h)
 	if st := request(); st != fuse.OK {
 		return st
 	}
@@ -223,13 +187,13 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 		r.OFD = process.WaitsForOFD(in.Pid)
 		h.lock.ClearUse(fencetable.GuardsValue)
 	}
-	g.fs.host.GuardRange(&h.lock, h.ino, r)
-	_, err := g.fs.rangeOwners.checkRanges(h, in.Owner)
+	df.host.GuardRange(&h.lock, h.ino, r)
+	_, err := df.rangeOwners.checkRanges(h, in.Owner)
 	if err != nil {
-		g.fs.host.UnguardRange(h.ino, r) // lost before the guard could know of it
+		df.host.UnguardRange(h.ino, r) // lost before the guard could know of it
 	}
 	if mayChangeRequest {
-		g.followRanges(h)
+		df.followRanges(h)
 	}
 	return status(err, rangeCall)
 }
@@ -237,72 +201,65 @@ func (g guardedFS) setRange(h *handle, in *fuse.LkIn, request func() fuse.Status
 // followRanges lets a program's fcntl(2) locks decide whether its plain open is a request. It is one
 // while an exclusive range is locked through it. A close does not end that, so a program that locks
 // and then detaches remains a holder.
-func (g guardedFS) followRanges(h *handle) {
+func (df *defaultFence) followRanges(h *handle) {
 	switch {
 	case !h.lock.HasUse(fencetable.Plain):
-	case g.hasExclusiveRange(h):
+	case df.hasExclusiveRange(h):
 		h.lock.ClearUse(fencetable.Unasked)
 	default:
 		h.lock.SetUse(fencetable.Unasked)
 	}
 }
 
-func (g guardedFS) hasExclusiveRange(h *handle) bool {
-	return h.lock.HasUse(fencetable.Plain) && g.fs.host.HasExclusiveRange(h.ino, g.fs.rangeOwners.ownersWith(h))
+func (df *defaultFence) hasExclusiveRange(h *handle) bool {
+	return h.lock.HasUse(fencetable.Plain) && df.host.HasExclusiveRange(h.ino, df.rangeOwners.ownersWith(h))
 }
 
-// Ioctl counts a program that uses the ioctls as a listener. The packages and libdlm
-// start to poll only when their caller asks about a loss.
-func (g guardedFS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
-	if h := g.fs.guardedHandle(in.Fh); h != nil {
-		switch in.Cmd {
-		case ioc.CmdRequest, ioc.CmdConvert:
-			h.lock.ClearUse(fencetable.ImplicitUses)
-			g.fs.host.AddListener(&h.lock, in.Pid)
-		case ioc.CmdNotice:
-			g.fs.host.AddListener(&h.lock, in.Pid)
-		case ioc.CmdLease:
-			g.noteLeaseReader(h, in.Pid, payload)
-		}
+// noteIoctl counts a program that uses the ioctls as a listener. The packages and libdlm start to poll
+// only when their caller asks about a loss.
+func (df *defaultFence) noteIoctl(h *handle, in *fuse.IoctlIn, payload []byte) {
+	if !df.isGuarded(h) {
+		return
 	}
-	return g.RawFileSystem.Ioctl(cancel, in, payload, out, reply)
+	switch in.Cmd {
+	case ioc.CmdRequest, ioc.CmdConvert:
+		h.lock.ClearUse(fencetable.ImplicitUses)
+		df.host.AddListener(&h.lock, in.Pid)
+	case ioc.CmdNotice:
+		df.host.AddListener(&h.lock, in.Pid)
+	case ioc.CmdLease:
+		df.noteLeaseReader(h, in.Pid, payload)
+	}
 }
 
-func (g guardedFS) noteLeaseReader(h *handle, thread uint32, payload []byte) {
+func (df *defaultFence) noteLeaseReader(h *handle, thread uint32, payload []byte) {
 	l, err := ioc.DecodeLease(payload)
 	switch {
 	case err != nil:
 	case l.Grace == ioc.IgnoresLoss:
 		h.lock.SetUse(fencetable.IgnoresLoss)
 	case l.Grace == ioc.NoGrace:
-		g.fs.host.RemoveListener(&h.lock, thread)
+		df.host.RemoveListener(&h.lock, thread)
 	default:
-		g.fs.host.AddListener(&h.lock, thread)
-	}
-}
-
-// NotePriorityPoll implements [conn.PriorityObserver].
-func (f *FS) NotePriorityPoll(fh uint64, thread uint32) {
-	if h := f.guardedHandle(fh); h != nil {
-		f.host.AddListener(&h.lock, thread)
+		df.host.AddListener(&h.lock, thread)
 	}
 }
 
 // guardImportedHandles adds the descriptors to the fence table that a daemon without the default
 // fence has handed over. That daemon did not record who listens, so only flock(2) users are
 // terminated.
-func (f *FS) guardImportedHandles() {
-	if !f.host.HasDefaultFence() {
+func (df *defaultFence) guardImportedHandles() {
+	if !df.host.HasDefaultFence() {
 		return
 	}
-	for _, h := range filesOfKind[*handle](&f.handles) {
+	for _, h := range filesOfKind[*handle](&df.handles) {
 		if h.isPlaceholder() || h.isOfChannel() || h.lock.IsInFenceTable() {
 			continue
 		}
 		flags := fencetable.OpenerClosed
-		if h.hasOwnMode() || f.notices.pollKey(h) != 0 {
+		if h.hasOwnMode() || df.notices.pollKey(h) != 0 {
 			flags |= fencetable.IgnoresLoss
 		}
-		f.host.GuardDescriptor(&h.lock, flags, false)
+		df.host.GuardDescriptor(&h.lock, flags, false)
 	}
 }

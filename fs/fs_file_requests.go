@@ -39,6 +39,13 @@ func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	}
 }
 
+// NotePriorityPoll implements [conn.PriorityObserver].
+func (f *FS) NotePriorityPoll(fh uint64, thread uint32) {
+	if h := f.handles.getHandle(fh); h != nil && h.lock.IsInFenceTable() {
+		f.host.AddListener(&h.lock, thread)
+	}
+}
+
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file, ok := f.handles.get(in.Fh).(writableFile)
 	if !ok {
@@ -87,6 +94,7 @@ func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.handles.release(in.Fh) }
 // value, despite O_TRUNC.
 func (f *FS) OpenFailed(_, fh uint64) {
 	if h := f.handles.getHandle(fh); h != nil {
+		f.fence.forget(h)
 		f.writer.abandonWrites(h)
 	}
 	f.handles.release(fh)
@@ -107,7 +115,7 @@ func (f *FS) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	if h == nil {
 		return fuse.EBADF
 	}
-	return h.requestLock(cancel, in, false)
+	return h.setLock(cancel, in, false)
 }
 
 // SetLkw handles blocking flock(2), and fcntl(2) F_SETLKW.
@@ -116,13 +124,13 @@ func (f *FS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	if h == nil {
 		return fuse.EBADF
 	}
-	return h.requestLock(cancel, in, true)
+	return h.setLock(cancel, in, true)
 }
 
 // Ioctl handles the ioctl(2) requests that package ioc defines.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if h := f.handles.getHandle(in.Fh); h != nil {
-		h.noteIoctl(in)
+		h.noteIoctl(in, payload)
 		if errno, isDone := f.placeholderIoctl(h, in, reply); isDone {
 			return fuse.Status(errno)
 		}

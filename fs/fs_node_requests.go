@@ -95,6 +95,9 @@ func (f *FS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 // Open opens a file and takes the lock that its alias or access mode implies. It may wait for the
 // lock, for the final commit of a previously closed descriptor, and for invalidations.
 func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if err := f.fence.checkOpen(in); err != nil {
+		return status(err, lockCall)
+	}
 	if st := f.restricted().checkOpen(in); st != fuse.OK {
 		return st
 	}
@@ -103,13 +106,22 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	}
 
 	before := f.host.View()
-	st := f.open(cancel, in, out)
-	if h := f.handles.getHandle(out.Fh); h != nil && st == fuse.OK {
-		f.reader.trackUnreadFile(h, in.Flags)
-		f.unreadFiles.noteChangeDuringOpen(h, before)
-		f.unreadFiles.watchForEmptyCopies(&in.InHeader)
+	if st := f.open(cancel, in, out); st != fuse.OK {
+		return st
 	}
-	return st
+	h := f.handles.getHandle(out.Fh)
+	if h == nil {
+		return fuse.OK
+	}
+
+	f.reader.trackUnreadFile(h, in.Flags)
+	f.unreadFiles.noteChangeDuringOpen(h, before)
+	f.unreadFiles.watchForEmptyCopies(&in.InHeader)
+	if err := f.fence.guard(h, in); err != nil {
+		f.OpenFailed(in.NodeId, out.Fh)
+		return status(err, lockCall)
+	}
+	return fuse.OK
 }
 
 // OpenDir opens a directory. The daemon's own threads get no handle, and leave the cached listing alone.

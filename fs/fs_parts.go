@@ -78,4 +78,11 @@ func (f *FS) connectParts() {
 		unlinked:    &f.unlinked,
 	}
 	f.updater = valueUpdater{core: f.core, nameRules: &f.nameRules, writer: &f.writer}
+	f.fence = defaultFence{
+		core:         f.core,
+		emptyFiles:   &f.emptyFiles,
+		notices:      &f.notices,
+		rangeOwners:  &f.rangeOwners,
+		scratchFiles: &f.scratchFiles,
+	}
 }

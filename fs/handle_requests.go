@@ -32,6 +32,7 @@ func (h *handle) poll(kh uint64, flags uint32) uint32 {
 // write is committed immediately.
 func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	f := h.fs
+	f.fence.noteWrite(h)
 	if f.unreadFiles.has(h.ino) {
 		f.unreadFiles.noteKernelSize(h.ino, in.Offset+uint64(len(data))) // as the kernel will have it
 		f.unreadFiles.noteWrite(h.ino, in.Pid)
@@ -58,6 +59,7 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 // process's fcntl(2) locks on the file.
 func (h *handle) flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	f := h.fs
+	f.fence.noteClose(h, in.Pid)
 	if h.lock.Mode().Writes() && f.unreadFiles.has(h.ino) {
 		f.unreadFiles.noteWrite(h.ino, in.Pid) // the close may commit a truncation
 	}
@@ -99,7 +101,11 @@ func (h *handle) sync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return fuse.Status(cmp.Or(errno, f.writer.unreportedFailure(h)))
 }
 
-// requestLock handles flock(2) and fcntl(2).
+// setLock handles flock(2) and fcntl(2).
+func (h *handle) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
+	return h.fs.fence.followLockCall(h, in, func() fuse.Status { return h.requestLock(cancel, in, wait) })
+}
+
 func (h *handle) requestLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
 	f := h.fs
 	f.unreadFiles.remove(h) // it has turned out to be for a lock
@@ -128,7 +134,8 @@ func (h *handle) requestLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) f
 }
 
 // noteIoctl is called first for each ioctl(2).
-func (h *handle) noteIoctl(in *fuse.IoctlIn) {
+func (h *handle) noteIoctl(in *fuse.IoctlIn, payload []byte) {
+	h.fs.fence.noteIoctl(h, in, payload)
 	const typeBits = 0xff00
 	if in.Cmd&typeBits == ioc.CmdInfo&typeBits { // readers send others, as for isatty(3)
 		h.fs.unreadFiles.remove(h)
@@ -144,10 +151,12 @@ func (h *handle) release(id uint64) {
 	}
 	h.fs.unreadFiles.remove(h)
 	h.close()
+	h.fs.fence.forget(h) // last, because close drops byte ranges that refer to the record
 }
 
 // closeAtUnmount closes a handle that its program did not close. Uncommitted writes may be incomplete,
-// so they are discarded and the file keeps its old value.
+// so they are discarded and the file keeps its old value. The descriptor stays in the fence table,
+// because its holder may still be running.
 func (h *handle) closeAtUnmount() {
 	f := h.fs
 	f.host.RevokeUnclosed(&h.lock, h.ino, f.rangeOwners.ownersWith(h))
