@@ -24,7 +24,7 @@ func TestEvictedAliasLosesItsNumberToo(t *testing.T) {
 
 	number := path.Base(pathByNumber(r.lookup(r.lock, rootIno, "a@ex,wait=1h")))
 	h := header(r.lookup(r.lock, rootIno, controlName), 0)
-	r.wantStatus("lookup by number", daemonFS{r.lock}.lookup(&h, number, new(fuse.EntryOut)), fuse.OK)
+	r.wantStatus("lookup by number", r.lock.ownCalls.lookup(&h, number, new(fuse.EntryOut)), fuse.OK)
 	for i := 2; i < 100; i++ {
 		r.lookup(r.lock, rootIno, fmt.Sprintf("a@ex,wait=%dh", i))
 	}

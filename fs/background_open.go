@@ -106,7 +106,7 @@ func (b *backgroundOpen) findReadyFile(c *lockd.Call) uint64 {
 	f, t := b.fs, b.alias.target
 	v := f.host.View()
 	dir := v.Node(t.dir)
-	n := f.findTarget(&b.in.InHeader, t)
+	n := f.creator.findTarget(&b.in.InHeader, t)
 	if f.isLockName(t.name) {
 		n = dir
 	}
@@ -146,7 +146,7 @@ func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscal
 		default:
 		}
 		timeout := creationTimeout(b.remainingWait(), !b.isTryLock())
-		ino, isNew, errno := f.findOrCreate(b.call(stop), &b.in, b.alias, timeout)
+		ino, isNew, errno := f.creator.findOrCreate(b.call(stop), &b.in, b.alias, timeout)
 		if errno == 0 {
 			errno = b.await(stop, f.hostMounts.pendingOps.DoneOf(ino))
 		}

@@ -33,23 +33,23 @@ func (a aliasNode) isForRequests() bool {
 }
 
 // lookupChannel handles the LOOKUP of DIR/.lock@nl,feed=ID,dir=N or DIR/.lock@nl,member=ID.
-func (f *FS) lookupChannel(h *fuse.InHeader, name string, a alias.Alias, out *fuse.EntryOut) fuse.Status {
-	if alias.Resource(name) != lockName || f.rules.hasDomains {
+func (rs *nameResolver) lookupChannel(h *fuse.InHeader, name string, a alias.Alias, out *fuse.EntryOut) fuse.Status {
+	if alias.Resource(name) != lockName || rs.rules.hasDomains {
 		return fuse.EINVAL
 	}
 	// The kernel lets a directory have only one name, so each spelling gets an inode of its own.
-	return f.replyAlias(h, name, aliasNode{Alias: a, target: aliasTarget{dir: h.NodeId, name: name}}, out)
+	return rs.replyAlias(h, name, aliasNode{Alias: a, target: aliasTarget{dir: h.NodeId, name: name}}, out)
 }
 
 // lookupRequests handles the LOOKUP of a name in that directory.
-func (f *FS) lookupRequests(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	node, ok := f.aliases.Get(h.NodeId)
+func (rs *nameResolver) lookupRequests(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	node, ok := rs.aliases.Get(h.NodeId)
 	if !ok || !node.isDirectory() {
 		return fuse.Status(syscall.ESTALE)
 	}
 	node.Kind = requestKinds[node.Kind]
 	node.target.name = name
-	return f.replyAlias(h, name, node, out)
+	return rs.replyAlias(h, name, node, out)
 }
 
 // fillChannelAttr lets everyone through, because each request is checked by itself.

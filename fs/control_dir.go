@@ -44,16 +44,16 @@ func (k kernelNotifier) Wake(w *conn.PollWaiters) { w.Wake(k.mount.kernel) }
 func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.mount.invalidations }
 
 // lookupControl handles a LOOKUP of .lockfs or of a name below it.
-func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	dir, err := f.control.Lookup(f.call(h, nil), h, name, out)
+func (rs *nameResolver) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	dir, err := rs.control.Lookup(rs.call(h, nil), h, name, out)
 	if dir == 0 {
 		return status(err, treeCall)
 	}
-	n := f.host.View().Node(dir)
+	n := rs.host.View().Node(dir)
 	if n == nil {
 		return fuse.ENOENT
 	}
-	f.fillEntry(out, dir|nodeid.LockFileBit, n)
+	rs.attributes.fillEntry(out, dir|nodeid.LockFileBit, n)
 	return fuse.OK
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/lockfs/lockfs/fs/internal/dirflock"
 	"github.com/lockfs/lockfs/fs/internal/feed"
@@ -40,6 +41,8 @@ type core struct {
 	aliases   nodeid.Table[aliasNode]
 	openNodes opennodes.Table
 	feeds     feed.Table
+	// stagedCount is the number of temporary node IDs so far; see stagedBit.
+	stagedCount atomic.Uint64
 
 	// These are the ways to tell the kernel something. They are set by the Mount function. Before it
 	// runs, kernel is a nullKernel and the invalidation queue is closed.

@@ -44,27 +44,36 @@ type aliasTarget struct {
 // attempts are normal for a distant host; see lockd/internal/keys.
 const maxTryLockAttempts = 6
 
+// fileCreator finds or creates the file of such an alias.
+type fileCreator struct {
+	*core
+	dlmfs      *dlmfsView
+	emptyFiles *emptyFiles
+	ephemeral  *ephemeralFiles
+	nameRules  *nameRules
+}
+
 // lookupCreatingAlias handles the LOOKUP of an alias with the create option. It treats a file that
 // is being deleted as missing. Waiting for the deletion is left to OPEN, which has a timeout.
-func (f *FS) lookupCreatingAlias(h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
-	ino := f.ephemeral.find(node.target.dir, node.target.name)
-	isBeingDeleted := ino != 0 && f.hostMounts.pendingOps.DoneOf(ino) != nil && !f.host.IsHeld(ino)
-	if n := f.findTarget(h, node.target); n != nil && !n.Symlink && !isBeingDeleted {
+func (rs *nameResolver) lookupCreatingAlias(h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
+	ino := rs.ephemeral.find(node.target.dir, node.target.name)
+	isBeingDeleted := ino != 0 && rs.hostMounts.pendingOps.DoneOf(ino) != nil && !rs.host.IsHeld(ino)
+	if n := rs.creator.findTarget(h, node.target); n != nil && !n.Symlink && !isBeingDeleted {
 		node.node = n.Ino | lockBitOf(n)
 	}
-	return f.replyAlias(h, name, node, out)
+	return rs.replyAlias(h, name, node, out)
 }
 
 // findTarget looks up t's name in t's directory, and returns nil if this mount has no such file. An
 // ephemeral file that this host is releasing lazily counts as already deleted. This lets OPEN
 // create a new file in the same log entry that deletes the old one.
-func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
-	if f.rules.hasDomains && !f.dlmfs.acquireName(h, t.dir, t.name) {
+func (fc *fileCreator) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
+	if fc.rules.hasDomains && !fc.dlmfs.acquireName(h, t.dir, t.name) {
 		return nil
 	}
-	v := f.host.View()
+	v := fc.host.View()
 	n := v.Lookup(t.dir, t.name)
-	if v.IsEphemeral(n) && f.host.IsReleasingLazily(n.Ino) {
+	if v.IsEphemeral(n) && fc.host.IsReleasingLazily(n.Ino) {
 		return nil
 	}
 	return n
@@ -74,8 +83,8 @@ func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 // allow everyone to read and write, so that the kernel forwards every user's OPEN to the daemon.
 // The owner is the directory's owner, because fs.protected_regular would refuse O_CREAT on anybody
 // else's file in a sticky directory.
-func (f *FS) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
-	f.fillAttr(attr, dir.Ino, dir)
+func (at *attributes) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
+	at.fillAttr(attr, dir.Ino, dir)
 	attr.Mode = syscall.S_IFREG | 0o666
 }
 
@@ -90,7 +99,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		o := a.openRequest()
 		isBlocking := !isTryLock && a.Flags&ioc.Async == 0
 		timeout := creationTimeout(remainingWait(a.Wait, start), isBlocking)
-		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a, timeout)
+		ino, isNew, errno := f.creator.findOrCreate(f.call(&in.InHeader, cancel), in, a, timeout)
 		switch {
 		case errno != 0:
 			return fuse.Status(errno)
@@ -119,29 +128,29 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 
 // findOrCreate returns the inode number of an alias's file, creating it if necessary. The file may
 // already have been deleted again by the time it returns.
-func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout time.Duration) (ino uint64, isNew bool, _ syscall.Errno) {
-	v, t := f.host.View(), a.target
+func (fc *fileCreator) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout time.Duration) (ino uint64, isNew bool, _ syscall.Errno) {
+	v, t := fc.host.View(), a.target
 	dir := v.Node(t.dir)
 	switch {
 	case dir == nil:
 		return 0, false, syscall.ENOENT
-	case !f.permissions.MaySearch(c, dir): // reopening through /proc/self/fd skips the path walk
+	case !fc.permissions.MaySearch(c, dir): // reopening through /proc/self/fd skips the path walk
 		return 0, false, syscall.EACCES
-	case f.isLockName(t.name): // only a channel names a directory's lock file this way
+	case fc.isLockName(t.name): // only a channel names a directory's lock file this way
 		return dir.Ino, false, 0
 	}
-	if errno := f.nameRules.checkMisnamedFile(c, a); errno != 0 {
+	if errno := fc.nameRules.checkMisnamedFile(c, a); errno != 0 {
 		return 0, false, errno
 	}
 
-	if n := f.findTarget(&in.InHeader, t); n != nil {
-		shouldReserve := v.MayBeEphemeral(n) && f.host.ShouldReserveKey(t.dir, t.name)
+	if n := fc.findTarget(&in.InHeader, t); n != nil {
+		shouldReserve := v.MayBeEphemeral(n) && fc.host.ShouldReserveKey(t.dir, t.name)
 		needsMake := shouldReserve || (a.keepsFileIn(dir) && n.IsKeyFile())
-		if !needsMake || f.nameRules.checkCreation(c, dir, t.name) != 0 {
+		if !needsMake || fc.nameRules.checkCreation(c, dir, t.name) != 0 {
 			return n.Ino, false, 0
 		}
 	}
-	if errno := f.nameRules.checkCreation(c, dir, t.name); errno != 0 {
+	if errno := fc.nameRules.checkCreation(c, dir, t.name); errno != 0 {
 		return 0, false, errno
 	}
 
@@ -151,26 +160,26 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode, timeout t
 		op.KeepsFile = a.keepsFileIn(dir)
 		op.KeyFile = !op.KeepsFile
 	}
-	res, err := f.host.MakeForLock(c, op, timeout)
+	res, err := fc.host.MakeForLock(c, op, timeout)
 	switch {
 	case errors.Is(err, state.NotFound):
 		return 0, false, syscall.ENOENT
 	case err != nil && !errors.Is(err, state.Exists):
 		return 0, false, errno(err, lockCall)
 	case err == nil:
-		f.emptyFiles.noteCreation(res.Ino)
+		fc.emptyFiles.noteCreation(res.Ino)
 	}
 
-	if errno := f.nameRules.checkMisnamedFile(c, a); errno != 0 { // it may have been created meanwhile
-		f.ephemeral.deleteIfUnlocked(res.Ino)
+	if errno := fc.nameRules.checkMisnamedFile(c, a); errno != 0 { // it may have been created meanwhile
+		fc.ephemeral.deleteIfUnlocked(res.Ino)
 		return 0, false, errno
 	}
 
-	if n := f.node(res.Ino); f.rules.hasDomains && n != nil {
-		if err != nil && !f.nameRules.mayOpenExisting(&in.InHeader, n) {
+	if n := fc.node(res.Ino); fc.rules.hasDomains && n != nil {
+		if err != nil && !fc.nameRules.mayOpenExisting(&in.InHeader, n) {
 			return 0, false, syscall.EACCES
 		}
-		f.hostMounts.dlmfsNames.Acquire(c, n.Ino, true)
+		fc.hostMounts.dlmfsNames.Acquire(c, n.Ino, true)
 	}
 	return res.Ino, err == nil, 0
 }

@@ -42,7 +42,7 @@ func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 func TestDaemonsLookupLeavesNameUncached(t *testing.T) {
 	r := newRig(t)
 	h, out := header(r.makeDomain(0o666), 0), fuse.EntryOut{}
-	r.wantStatus("lookup", daemonFS{r.dlmfs}.lookup(&h, "666", &out), fuse.OK)
+	r.wantStatus("lookup", r.dlmfs.ownCalls.lookup(&h, "666", &out), fuse.OK)
 	if out.EntryTimeout() != 0 {
 		t.Errorf("the kernel may cache the name for %v", out.EntryTimeout())
 	}

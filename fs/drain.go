@@ -44,18 +44,18 @@ func (o openRequest) purpose() lockd.Purpose {
 
 // checkCreationInDrain returns lockd.ErrDraining if a MKNOD is part of an open(2) whose lock the drain
 // would refuse.
-func (f *FS) checkCreationInDrain(h *fuse.InHeader) error {
-	f.park(h)
+func (nc *nameChanger) checkCreationInDrain(h *fuse.InHeader) error {
+	nc.park(h)
 	flags, isKnown := process.OpenFlags(h.Pid)
 	access := flags & unix.O_ACCMODE
-	if !isKnown || access > unix.O_RDWR || f.rules.openModes[access] == queue.None {
+	if !isKnown || access > unix.O_RDWR || nc.rules.openModes[access] == queue.None {
 		return nil
 	}
-	if f.mountView != ViewLock {
+	if nc.mountView != ViewLock {
 		flags &^= unix.O_EXCL // as in isOutputOpen, because only the lock view has scratch files
 	}
 	if hasOutputFlags(flags) {
 		return nil
 	}
-	return f.host.CheckNewcomer(f.call(h, nil))
+	return nc.host.CheckNewcomer(nc.call(h, nil))
 }

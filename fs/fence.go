@@ -75,10 +75,10 @@ func (li *lockInspector) describeVictims(c *lockd.Call, n *state.Node) string {
 // changeFence sets or removes a fence. A file can appear busy because another mount has not yet
 // handled the RELEASE for a closed descriptor. In that case, changeFence waits for the other mounts
 // and retries. This mount needs no such wait, because it handles closes in order.
-func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) error {
-	err := f.host.ChangeFence(c, ino, command)
-	if errors.Is(err, lockd.ErrBusy) && f.freshness.awaitOtherMounts(c, ino) {
-		return f.host.ChangeFence(c, ino, command)
+func (xa *xattrs) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) error {
+	err := xa.host.ChangeFence(c, ino, command)
+	if errors.Is(err, lockd.ErrBusy) && xa.freshness.awaitOtherMounts(c, ino) {
+		return xa.host.ChangeFence(c, ino, command)
 	}
 	return err
 }
@@ -86,6 +86,6 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 // wouldRemoveFence reports whether a fence forbids the caller to remove, replace or move n. That is
 // the case if n or a node below it has a fence and the caller is not root. Without this rule, the
 // caller could get rid of the fence by recreating the file. n may be nil.
-func (f *FS) wouldRemoveFence(h *fuse.InHeader, n *state.Node) bool {
-	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
+func (nc *nameChanger) wouldRemoveFence(h *fuse.InHeader, n *state.Node) bool {
+	return h.Uid != 0 && n != nil && nc.host.View().ContainsFence(n)
 }

@@ -113,25 +113,25 @@ func (t *unreadFiles) catchesUpAfterOpen() bool {
 }
 
 // getAttrOfUnreadFile handles a GETATTR for a file that has unread descriptors.
-func (f *FS) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	request := sizeRequest{ino: nodeid.Resource(in.NodeId), thread: in.Pid, uid: in.Uid, ledger: f.host.Memory()}
+func (at *attributes) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	request := sizeRequest{ino: nodeid.Resource(in.NodeId), thread: in.Pid, uid: in.Uid, ledger: at.host.Memory()}
 	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
-		request.seeker = f.handles.getHandle(in.Fh())
+		request.seeker = at.handles.getHandle(in.Fh())
 	}
-	f.unreadFiles.beginSize(&request)
+	at.unreadFiles.beginSize(&request)
 	isForReaders := request.hasReaders
 	if request.isBehind {
-		isCurrent, st := f.unreadFiles.catchUpForSize(cancel, &in.InHeader)
+		isCurrent, st := at.unreadFiles.catchUpForSize(cancel, &in.InHeader)
 		if st != fuse.OK {
 			return st
 		}
 		isForReaders = isCurrent
 	}
 	if isForReaders && request.seeker != nil {
-		f.unreadFiles.refreshSizeForSeek(request.seeker, &in.InHeader)
+		at.unreadFiles.refreshSizeForSeek(request.seeker, &in.InHeader)
 	}
 
-	n, st := f.describeOneVersion(in, out)
+	n, st := at.describeOneVersion(in, out)
 	if st != fuse.OK {
 		return st
 	}
@@ -139,9 +139,9 @@ func (f *FS) getAttrOfUnreadFile(cancel <-chan struct{}, in *fuse.GetAttrIn, out
 	if n == nil {
 		return fuse.OK
 	}
-	f.unreadFiles.noteDescribed(n.Ino, fingerprintOfReply(n, out.Size))
+	at.unreadFiles.noteDescribed(n.Ino, fingerprintOfReply(n, out.Size))
 	if isForReaders && out.Size == uint64(len(n.Value)) {
-		f.unreadFiles.noteSize(&request, n.Value)
+		at.unreadFiles.noteSize(&request, n.Value)
 	}
 	return fuse.OK
 }
@@ -218,12 +218,12 @@ func (t *unreadFiles) refreshSizeForSeek(h *handle, in *fuse.InHeader) {
 
 // describeOneVersion is like GetAttr, but also returns the node that the reply describes. That is
 // nil for a removed file.
-func (f *FS) describeOneVersion(in *fuse.GetAttrIn, out *fuse.AttrOut) (*state.Node, fuse.Status) {
-	n := f.node(in.NodeId)
+func (at *attributes) describeOneVersion(in *fuse.GetAttrIn, out *fuse.AttrOut) (*state.Node, fuse.Status) {
+	n := at.node(in.NodeId)
 	for {
-		st := f.getAttr(in, out)
+		st := at.getAttr(in, out)
 		before := n
-		if n = f.node(in.NodeId); st != fuse.OK || n == before {
+		if n = at.node(in.NodeId); st != fuse.OK || n == before {
 			return n, st
 		}
 	}

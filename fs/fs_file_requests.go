@@ -180,7 +180,7 @@ func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryL
 		n := view.Node(e.Ino)
 		isStillAtName := n != nil && n.Parent == in.NodeId && n.HasName(e.Name)
 		if isStillAtName && !view.MayBeEphemeral(n) {
-			f.fillEntry(entry, n.Ino, n)
+			f.attributes.fillEntry(entry, n.Ino, n)
 		}
 		return true
 	})

@@ -14,17 +14,17 @@ import (
 
 // Lookup resolves a name in a directory.
 func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	if st := f.restricted().checkLookup(h); st != fuse.OK {
+	if st := f.access.checkLookup(h); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(h.Pid) {
-		return daemonFS{f}.lookup(h, name, out)
+		return f.ownCalls.lookup(h, name, out)
 	}
 	if st := f.freshness.prepareLookup(h, name); st != fuse.OK {
 		return st
 	}
 
-	st := f.lookup(cancel, h, name, out)
+	st := f.resolver.lookup(cancel, h, name, out)
 	if out.NodeId != 0 {
 		f.freshness.noteNameSeen(h.NodeId, name)
 		f.freshness.expireAbsentName(h, name)
@@ -50,29 +50,29 @@ func (f *FS) Forget(node, nlookup uint64) {
 // GetAttr handles stat(2), and the kernel's own need for a node's attributes.
 func (f *FS) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if f.isOwnThread(in.Pid) {
-		return daemonFS{f}.getAttr(in, out)
+		return f.ownCalls.getAttr(in, out)
 	}
 	if isStandIn(in.NodeId) {
-		return f.standInAttr(in, out)
+		return f.attributes.standInAttr(in, out)
 	}
 	if st := f.freshness.prepareGetAttr(&in.InHeader); st != fuse.OK {
 		return st
 	}
 	if f.unreadFiles.hasNode(in.NodeId) {
-		return f.getAttrOfUnreadFile(cancel, in, out)
+		return f.attributes.getAttrOfUnreadFile(cancel, in, out)
 	}
-	return f.getAttr(in, out)
+	return f.attributes.getAttr(in, out)
 }
 
 func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	if st := f.restricted().checkSetAttr(in); st != fuse.OK {
+	if st := f.access.checkSetAttr(in); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(in.Pid) {
-		return daemonFS{f}.setAttr(in, out)
+		return f.ownCalls.setAttr(in, out)
 	}
 
-	st := f.setAttr(cancel, in, out)
+	st := f.attributes.setAttr(cancel, in, out)
 	if f.unreadFiles.hasNode(in.NodeId) {
 		out.SetTimeout(0)
 		f.unreadFiles.watchForEmptyCopies(&in.InHeader)
@@ -86,10 +86,10 @@ func (f *FS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 	if f.options.Restrictions.isZero() {
 		return fuse.ENOSYS
 	}
-	if in.Mask&permWrite != 0 && f.restricted().isReadOnly(&in.InHeader, in.NodeId) {
+	if in.Mask&permWrite != 0 && f.access.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
 	}
-	return f.restricted().checkPermission(&in.InHeader, in.NodeId, in.Mask&7)
+	return f.access.checkPermission(&in.InHeader, in.NodeId, in.Mask&7)
 }
 
 // Open opens a file and takes the lock that its alias or access mode implies. It may wait for the
@@ -98,11 +98,11 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	if err := f.fence.checkOpen(in); err != nil {
 		return status(err, lockCall)
 	}
-	if st := f.restricted().checkOpen(in); st != fuse.OK {
+	if st := f.access.checkOpen(in); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(in.Pid) {
-		return daemonFS{f}.open(in, out)
+		return f.ownCalls.open(in, out)
 	}
 
 	before := f.host.View()
@@ -126,7 +126,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 
 // OpenDir opens a directory. The daemon's own threads get no handle, and leave the cached listing alone.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if st := f.restricted().checkPermission(&in.InHeader, in.NodeId, permRead); st != fuse.OK {
+	if st := f.access.checkPermission(&in.InHeader, in.NodeId, permRead); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(in.Pid) {
@@ -137,110 +137,110 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 }
 
 func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
-	if st := f.restricted().checkNewFile(in); st != fuse.OK {
+	if st := f.access.checkNewFile(in); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(in.Pid) {
-		return daemonFS{f}.makeStaged(&in.InHeader, name, false, out)
+		return f.ownCalls.makeStaged(&in.InHeader, name, false, out)
 	}
-	st := f.mknod(in, name, out)
+	st := f.changer.mknod(in, name, out)
 	return f.freshness.refreshAfterNewName(&in.InHeader, in.NodeId, name, st)
 }
 
 func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
-	if st := f.restricted().checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
+	if st := f.access.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(in.Pid) {
-		return daemonFS{f}.makeStaged(&in.InHeader, name, true, out)
+		return f.ownCalls.makeStaged(&in.InHeader, name, true, out)
 	}
-	st := f.mkdir(in, name, out)
+	st := f.changer.mkdir(in, name, out)
 	return f.freshness.refreshAfterNewName(&in.InHeader, in.NodeId, name, st)
 }
 
 func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	if st := f.restricted().checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
+	if st := f.access.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
 		return st
 	}
-	st := f.link(in, name, out)
+	st := f.changer.link(in, name, out)
 	return f.freshness.refreshAfterNewName(&in.InHeader, in.NodeId, name, st)
 }
 
 func (f *FS) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	if st := f.restricted().checkNames(h, h.NodeId, ""); st != fuse.OK {
+	if st := f.access.checkNames(h, h.NodeId, ""); st != fuse.OK {
 		return st
 	}
-	st := f.symlink(h, target, name, out)
+	st := f.changer.symlink(h, target, name, out)
 	return f.freshness.refreshAfterNewName(h, h.NodeId, name, st)
 }
 
 func (f *FS) Readlink(_ <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
-	if st := f.restricted().checkPermission(h, h.NodeId, 0); st != fuse.OK {
+	if st := f.access.checkPermission(h, h.NodeId, 0); st != fuse.OK {
 		return nil, st
 	}
 	if isStandIn(h.NodeId) {
 		return nil, f.freshness.refuseStandIn(h)
 	}
-	return f.readlink(h)
+	return f.resolver.readlink(h)
 }
 
 func (f *FS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if st := f.restricted().checkNames(h, h.NodeId, name); st != fuse.OK {
+	if st := f.access.checkNames(h, h.NodeId, name); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(h.Pid) {
-		return daemonFS{f}.removeStaged(h, name, false)
+		return f.ownCalls.removeStaged(h, name, false)
 	}
-	return f.freshness.refreshAfterRefusal(h, f.unlink(cancel, h, name))
+	return f.freshness.refreshAfterRefusal(h, f.changer.unlink(cancel, h, name))
 }
 
 func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if st := f.restricted().checkNames(h, h.NodeId, name); st != fuse.OK {
+	if st := f.access.checkNames(h, h.NodeId, name); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(h.Pid) {
-		return daemonFS{f}.removeStaged(h, name, true)
+		return f.ownCalls.removeStaged(h, name, true)
 	}
-	return f.freshness.refreshAfterRefusal(h, f.rmdir(h, name))
+	return f.freshness.refreshAfterRefusal(h, f.changer.rmdir(h, name))
 }
 
 func (f *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
-	if st := f.restricted().checkRename(in, oldName, newName); st != fuse.OK {
+	if st := f.access.checkRename(in, oldName, newName); st != fuse.OK {
 		return st
 	}
 	if f.isOwnThread(in.Pid) {
-		return daemonFS{f}.moveStaged(in, oldName, newName)
+		return f.ownCalls.moveStaged(in, oldName, newName)
 	}
-	st := f.rename(in, oldName, newName)
+	st := f.changer.rename(in, oldName, newName)
 	return f.freshness.refreshAfterNewName(&in.InHeader, in.Newdir, newName, st)
 }
 
 func (f *FS) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
-	if st := f.restricted().checkPermission(h, h.NodeId, permRead); st != fuse.OK {
+	if st := f.access.checkPermission(h, h.NodeId, permRead); st != fuse.OK {
 		return 0, st
 	}
-	return f.getXAttr(cancel, h, name, dest)
+	return f.xattrs.get(cancel, h, name, dest)
 }
 
 func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
-	if st := f.restricted().checkPermission(h, h.NodeId, 0); st != fuse.OK {
+	if st := f.access.checkPermission(h, h.NodeId, 0); st != fuse.OK {
 		return 0, st
 	}
-	return f.listXAttr(h, dest)
+	return f.xattrs.list(h, dest)
 }
 
 func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
-	if st := f.restricted().checkXattrChange(&in.InHeader); st != fuse.OK {
+	if st := f.access.checkXattrChange(&in.InHeader); st != fuse.OK {
 		return st
 	}
-	return f.setXAttr(in, name, data)
+	return f.xattrs.set(in, name, data)
 }
 
 func (f *FS) RemoveXAttr(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if st := f.restricted().checkXattrChange(h); st != fuse.OK {
+	if st := f.access.checkXattrChange(h); st != fuse.OK {
 		return st
 	}
-	return f.removeXAttr(h, name)
+	return f.xattrs.remove(h, name)
 }
 
 // FsyncDir waits until this host shows every change that the cluster had committed before the call.

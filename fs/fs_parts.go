@@ -85,4 +85,69 @@ func (f *FS) connectParts() {
 		rangeOwners:  &f.rangeOwners,
 		scratchFiles: &f.scratchFiles,
 	}
+	f.attributes = attributes{
+		core:        f.core,
+		control:     f.control,
+		dlmfs:       &f.dlmfs,
+		freshness:   &f.freshness,
+		rangeOwners: &f.rangeOwners,
+		sizes:       &f.sizes,
+		staleCalls:  &f.staleCalls,
+		unlinked:    &f.unlinked,
+		unreadFiles: &f.unreadFiles,
+		writer:      &f.writer,
+	}
+	f.xattrs = xattrs{
+		core:       f.core,
+		freshness:  &f.freshness,
+		inspector:  &f.inspector,
+		staleCalls: &f.staleCalls,
+		unlinked:   &f.unlinked,
+	}
+	f.creator = fileCreator{
+		core:       f.core,
+		dlmfs:      &f.dlmfs,
+		emptyFiles: &f.emptyFiles,
+		ephemeral:  &f.ephemeral,
+		nameRules:  &f.nameRules,
+	}
+	f.resolver = nameResolver{
+		core:       f.core,
+		attributes: &f.attributes,
+		control:    f.control,
+		creator:    &f.creator,
+		dlmfs:      &f.dlmfs,
+		ephemeral:  &f.ephemeral,
+		freshness:  &f.freshness,
+		nameRules:  &f.nameRules,
+		staleCalls: &f.staleCalls,
+	}
+	f.changer = nameChanger{
+		core:         f.core,
+		attributes:   &f.attributes,
+		control:      f.control,
+		dlmfs:        &f.dlmfs,
+		emptyFiles:   &f.emptyFiles,
+		ephemeral:    &f.ephemeral,
+		freshness:    &f.freshness,
+		nameRules:    &f.nameRules,
+		scratchFiles: &f.scratchFiles,
+		staleCalls:   &f.staleCalls,
+		unlinked:     &f.unlinked,
+	}
+	f.ownCalls = ownCalls{
+		core:        f.core,
+		attributes:  &f.attributes,
+		control:     f.control,
+		dlmfs:       &f.dlmfs,
+		nameRules:   &f.nameRules,
+		resolver:    &f.resolver,
+		unreadFiles: &f.unreadFiles,
+	}
+	f.access = accessChecker{
+		core:       f.core,
+		attributes: &f.attributes,
+		control:    f.control,
+		freshness:  &f.freshness,
+	}
 }

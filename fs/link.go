@@ -21,32 +21,32 @@ import (
 // Only aliases need a separate check.
 
 // link creates a hard link. The new name must be in the same directory as the existing one.
-func (f *FS) link(in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+func (nc *nameChanger) link(in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	if isStandIn(in.Oldnodeid) {
-		return f.freshness.refuseStandIn(&in.InHeader)
+		return nc.freshness.refuseStandIn(&in.InHeader)
 	}
-	view := f.host.View()
-	if !f.rules.hasLinks || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
+	view := nc.host.View()
+	if !nc.rules.hasLinks || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
 		return fuse.EPERM
 	}
 
 	st := fuse.Status(syscall.ESTALE)
 	if n := view.Node(in.Oldnodeid); n != nil && !n.IsUnlinked() {
-		if !f.mayLink(&in.InHeader, view, n) {
+		if !nc.mayLink(&in.InHeader, view, n) {
 			return fuse.EPERM
 		}
-		st = f.makeName(&in.InHeader, name, &statepb.Make{Link: n.Ino}, out)
+		st = nc.makeName(&in.InHeader, name, &statepb.Make{Link: n.Ino}, out)
 	}
 
 	// The file has been removed. The first ESTALE makes the kernel retry with a fresh lookup.
 	if st == fuse.Status(syscall.ESTALE) {
-		if _, repeated := f.staleCalls.Get(in.Pid); !repeated {
-			f.staleCalls.Add(in.Pid)
+		if _, repeated := nc.staleCalls.Get(in.Pid); !repeated {
+			nc.staleCalls.Add(in.Pid)
 			return st
 		}
 		st = fuse.ENOENT
 	}
-	f.staleCalls.RemoveAndRelease(in.Pid)
+	nc.staleCalls.RemoveAndRelease(in.Pid)
 	return st
 }
 
@@ -56,7 +56,7 @@ func (f *FS) link(in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status 
 //
 // In a sticky directory, the user must also be allowed to remove the new name. A link has the same
 // owner as its file, so anyone could otherwise bypass the ownership check in isAliasOfOtherUser.
-func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
+func (nc *nameChanger) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	const setGID = syscall.S_ISGID | syscall.S_IXGRP
 	switch dir := view.Node(n.Parent); {
 	case h.Uid == 0 || h.Uid == n.UID:
@@ -64,29 +64,29 @@ func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	case permission.IsSticky(dir) && h.Uid != dir.UID, n.Symlink, n.Perm&syscall.S_ISUID != 0, n.Perm&setGID == setGID:
 		return false
 	}
-	return f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
+	return nc.permissions.OnFile(nc.call(h, nil), n, 0) == permission.All
 }
 
-func (f *FS) symlink(h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	if !f.rules.hasLinks || f.host.View().LocksProtectNamesIn(h.NodeId) {
+func (nc *nameChanger) symlink(h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	if !nc.rules.hasLinks || nc.host.View().LocksProtectNamesIn(h.NodeId) {
 		return fuse.EPERM
 	}
-	return f.makeName(h, name, &statepb.Make{Target: []byte(target), Perm: 0o777}, out)
+	return nc.makeName(h, name, &statepb.Make{Target: []byte(target), Perm: 0o777}, out)
 }
 
 // readlink returns the target of a symbolic link, for readlink(2) or for a path walk.
-func (f *FS) readlink(h *fuse.InHeader) ([]byte, fuse.Status) {
-	view := f.host.View()
+func (rs *nameResolver) readlink(h *fuse.InHeader) ([]byte, fuse.Status) {
+	view := rs.host.View()
 	n := view.Node(h.NodeId)
 	if n == nil {
-		n = f.staleCalls.removedNode(h, h.NodeId)
+		n = rs.staleCalls.removedNode(h, h.NodeId)
 	}
 	switch {
 	case n == nil:
 		return nil, fuse.Status(syscall.ESTALE)
 	case !n.Symlink:
 		return nil, fuse.EINVAL
-	case !f.rules.hasLinks || view.LocksProtectNamesIn(n.Parent):
+	case !rs.rules.hasLinks || view.LocksProtectNamesIn(n.Parent):
 		return nil, status(state.IsSymlink, treeCall)
 	}
 	return n.Value, fuse.OK

@@ -23,21 +23,21 @@ import (
 //
 // The kernel holds the directory's lock meanwhile, which can block other lookups. So the wait ends
 // with the operation timeout, and also with the lease unless the caller is creating something.
-func (f *FS) catchUpForAbsence(h *fuse.InHeader, name string) fuse.Status {
-	hasLease := f.host.CheckLease() == nil
-	if f.options.Linearizable || (f.options.StaleReads && hasLease) {
+func (rs *nameResolver) catchUpForAbsence(h *fuse.InHeader, name string) fuse.Status {
+	hasLease := rs.host.CheckLease() == nil
+	if rs.options.Linearizable || (rs.options.StaleReads && hasLease) {
 		return fuse.OK // a linearizable mount has caught up already
 	}
 
-	f.park(h)
+	rs.park(h)
 	creation, isCreating := process.CreationOf(h.Pid)
 	switch {
-	case isCreating && f.isDecidedByLog(h, name, creation):
+	case isCreating && rs.isDecidedByLog(h, name, creation):
 		return fuse.OK
 	case isCreating: // it would wait as long for its MKNOD, even without a lease
-		return f.freshness.awaitLatestState(h)
+		return rs.freshness.awaitLatestState(h)
 	}
-	return status(f.host.AwaitLinearizableInLease(f.call(h, nil)), treeCall)
+	return status(rs.host.AwaitLinearizableInLease(rs.call(h, nil)), treeCall)
 }
 
 // isDecidedByLog reports whether the kernel will answer the absence of a name with a MKNOD or MKDIR.
@@ -46,14 +46,14 @@ func (f *FS) catchUpForAbsence(h *fuse.InHeader, name string) fuse.Status {
 //
 // The kernel does not say why it looks up a name. It may also be a missing directory on the way to
 // the new file, or the caller may only be allowed to open a file that exists.
-func (f *FS) isDecidedByLog(h *fuse.InHeader, name string, creation process.Creation) bool {
-	view := f.host.View()
+func (rs *nameResolver) isDecidedByLog(h *fuse.InHeader, name string, creation process.Creation) bool {
+	view := rs.host.View()
 	dir := view.Node(h.NodeId)
-	if dir == nil || f.options.Restrictions.ReadOnly || f.nameRules.checkName(dir.Ino, name) != 0 {
+	if dir == nil || rs.options.Restrictions.ReadOnly || rs.nameRules.checkName(dir.Ino, name) != 0 {
 		return false
 	}
-	path := filepath.Join(f.kernel.MountPoint(), view.Path(dir.Ino), name)
-	return creation.IsOf(path) && f.permissions.MayMakeFilesIn(f.call(h, nil), dir)
+	path := filepath.Join(rs.kernel.MountPoint(), view.Path(dir.Ino), name)
+	return creation.IsOf(path) && rs.permissions.MayMakeFilesIn(rs.call(h, nil), dir)
 }
 
 // checkAttributeQuery fails a GETATTR without a lease if the caller has asked for a file's size or
@@ -64,16 +64,16 @@ func (f *FS) isDecidedByLog(h *fuse.InHeader, name string, creation process.Crea
 //   - stat(2) is also how a shell tests whether a file exists, and a shell takes any error for "no".
 //     `[ -e FLAG ] || deploy` would deploy, and `[ -f FILE ] && . FILE` would skip the settings.
 //   - Directories are on the path of every call, and packages probe the daemon through aliases.
-func (f *FS) checkAttributeQuery(h *fuse.InHeader) fuse.Status {
-	err := f.host.CheckView()
-	if err == nil || f.isOwnThread(h.Pid) {
+func (at *attributes) checkAttributeQuery(h *fuse.InHeader) fuse.Status {
+	err := at.host.CheckView()
+	if err == nil || at.isOwnThread(h.Pid) {
 		return fuse.OK
 	}
-	isFile := !nodeid.IsControl(h.NodeId) && !nodeid.IsAlias(h.NodeId) && !f.isDir(nodeid.Resource(h.NodeId))
+	isFile := !nodeid.IsControl(h.NodeId) && !nodeid.IsAlias(h.NodeId) && !at.isDir(nodeid.Resource(h.NodeId))
 	if !isFile {
 		return fuse.OK
 	}
-	f.park(h)
+	at.park(h)
 	if !process.IsAskingForSizeOrTimes(h.Pid) {
 		return fuse.OK
 	}

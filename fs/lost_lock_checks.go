@@ -16,22 +16,22 @@ import (
 // the host has no lease. Some programs verify their lock by checking that the file's mtime is
 // unchanged. Without a lease, the mtime may be stale and would mislead them. With a lease, the
 // mtime is current, so they can detect the loss themselves.
-func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
-	if f.host.CheckLease() == nil {
+func (at *attributes) checkStat(in *fuse.InHeader) fuse.Status {
+	if at.host.CheckLease() == nil {
 		return fuse.OK
 	}
-	ino := f.inoOf(in.NodeId)
+	ino := at.inoOf(in.NodeId)
 	// Directories are exempt, because every path walk through them needs their attributes.
-	isOnPaths := in.NodeId == ino && f.isDir(ino)
-	if isOnPaths || !f.openNodes.IsOpen(ino) {
+	isOnPaths := in.NodeId == ino && at.isDir(ino)
+	if isOnPaths || !at.openNodes.IsOpen(ino) {
 		return fuse.OK
 	}
 
-	f.park(in)
+	at.park(in)
 	if _, isOpening := process.OpenFlags(in.Pid); isOpening { // the kernel's permission check for open(2)
 		return fuse.OK
 	}
-	if pid := process.Tgid(in.Pid); pid != 0 && f.hasLostLock(ino, pid) {
+	if pid := process.Tgid(in.Pid); pid != 0 && at.hasLostLock(ino, pid) {
 		return status(lockd.ErrLost, treeCall)
 	}
 	return fuse.OK
@@ -40,13 +40,13 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 // hasLostLock reports whether a process has lost a lock on a file: either its byte-range locks, or
 // the lock of a descriptor that it opened itself. Inherited locks are excluded so that fstat(2)
 // keeps working in heirs (see checkStat). cat(1) from coreutils 9.1 crashes if fstat(2) fails.
-func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
-	for _, h := range f.handles.ofResource(ino) {
-		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
+func (at *attributes) hasLostLock(ino uint64, pid uint32) bool {
+	for _, h := range at.handles.ofResource(ino) {
+		if at.host.CheckLock(&h.lock) != nil && at.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
 			return true
 		}
 	}
-	return f.rangeOwners.HasLost(f.host.CheckSession, byterange.Process{Ino: ino, PID: pid})
+	return at.rangeOwners.HasLost(at.host.CheckSession, byterange.Process{Ino: ino, PID: pid})
 }
 
 // hasLostRanges reports whether any byte-range locks that a process or its parent held on a file

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
@@ -29,6 +30,21 @@ type Restrictions struct {
 	SquashRoot bool   // map root to UID and GID
 	SquashAll  bool   // map every user to UID and GID
 	UID, GID   uint32 // the squashed user, who has no supplementary groups
+}
+
+// accessChecker enforces the Restrictions of a mount, if it has any. Such a mount can replace the
+// calling user, often root, with a squashed user, as NFS does. The kernel checks only the real
+// user's permissions, so accessChecker checks those of the squashed user. That includes search
+// permission on every directory above a node, because the kernel can walk a cached path without
+// asking the daemon. Requests on an open file need no check, because OPEN has made it.
+//
+// stat(2) is an exception: it works even without search permission, because the kernel shares its
+// cached names among all users.
+type accessChecker struct {
+	*core
+	attributes *attributes
+	control    *controldir.FS
+	freshness  *freshness
 }
 
 // String returns the names of the corresponding flags, such as "read-only,squash-root".
@@ -78,21 +94,6 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	}
 }
 
-// restrictedFS enforces the Restrictions of a mount, if it has any. Such a mount can replace the
-// calling user, often root, with a squashed user, as NFS does. The kernel checks only the real
-// user's permissions, so restrictedFS checks those of the squashed user. That includes search
-// permission on every directory above a node, because the kernel can walk a cached path without
-// asking the daemon. Requests on an open file need no check, because OPEN has made it.
-//
-// stat(2) is an exception: it works even without search permission, because the kernel shares its
-// cached names among all users.
-type restrictedFS struct {
-	*FS
-	*Restrictions
-}
-
-func (f *FS) restricted() restrictedFS { return restrictedFS{f, &f.options.Restrictions} }
-
 // userReplacer returns the function that squashes the user of each request, or nil if the mount
 // squashes nobody. The daemon's own threads are exempt.
 func (f *FS) userReplacer() func(*fuse.InHeader) {
@@ -120,8 +121,8 @@ const (
 // checkPermission returns an error if the caller lacks the needed permission bits on a node, or may
 // not search the directories above it. Only the squashed user is checked (see [Restrictions]);
 // requests from other users always pass.
-func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
-	a, st := r.attrOf(h, node)
+func (ac *accessChecker) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
+	a, st := ac.attrOf(h, node)
 	switch {
 	case a == nil:
 		return st
@@ -134,19 +135,19 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 // attrOf returns a node's attributes for a permission check, or EACCES if the caller may not search
 // the directories above the node. Only the squashed user needs to be checked (see [Restrictions]).
 // For any other user, attrOf returns nil and OK.
-func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
-	if !r.isSquashed(h.Uid) || r.isOwnThread(h.Pid) {
+func (ac *accessChecker) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
+	if !ac.options.Restrictions.isSquashed(h.Uid) || ac.isOwnThread(h.Pid) {
 		return nil, fuse.OK
 	}
 	if isStandIn(node) {
-		return nil, r.freshness.refuseStandIn(h)
+		return nil, ac.freshness.refuseStandIn(h)
 	}
-	if !r.canStat(h, node) {
+	if !ac.canStat(h, node) {
 		return nil, fuse.EACCES
 	}
 	in, out := fuse.GetAttrIn{InHeader: *h}, fuse.AttrOut{}
 	in.NodeId = node
-	if st := r.getAttr(&in, &out); st != fuse.OK {
+	if st := ac.attributes.getAttr(&in, &out); st != fuse.OK {
 		return nil, st
 	}
 	return &out.Attr, fuse.OK
@@ -154,16 +155,16 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 
 // canStat reports whether the request's user may search all directories above a node. It always
 // returns true for a removed node.
-func (r restrictedFS) canStat(h *fuse.InHeader, node uint64) bool {
-	ino := r.inoOf(node)
+func (ac *accessChecker) canStat(h *fuse.InHeader, node uint64) bool {
+	ino := ac.inoOf(node)
 	if nodeid.IsControl(node) {
 		var ok bool
-		if ino, ok = r.control.Resource(node); !ok {
+		if ino, ok = ac.control.Resource(node); !ok {
 			return true
 		}
 	}
-	n := r.host.View().Node(ino)
-	return n == nil || n.IsUnlinked() || r.permissions.VisibilityOf(r.call(h, nil)).CanStat(ino)
+	n := ac.host.View().Node(ino)
+	return n == nil || n.IsUnlinked() || ac.permissions.VisibilityOf(ac.call(h, nil)).CanStat(ino)
 }
 
 // classBits returns the permission bits that apply to the user of a request.
@@ -179,14 +180,14 @@ func classBits(a *fuse.Attr, h *fuse.InHeader) uint32 {
 
 // checkNames returns an error if the user may not add or remove entries in a directory. The last
 // argument is the name being removed or renamed, or "" if the request only adds a name.
-func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) fuse.Status {
-	if r.isReadOnly(h, dir) {
+func (ac *accessChecker) checkNames(h *fuse.InHeader, dir uint64, removed string) fuse.Status {
+	if ac.isReadOnly(h, dir) {
 		return readOnlyStatus
 	}
-	if st := r.checkPermission(h, dir, permWrite|permExecute); st != fuse.OK || !r.isSquashed(h.Uid) || removed == "" {
+	if st := ac.checkPermission(h, dir, permWrite|permExecute); st != fuse.OK || !ac.options.Restrictions.isSquashed(h.Uid) || removed == "" {
 		return st
 	}
-	view := r.host.View()
+	view := ac.host.View()
 	n := view.Lookup(dir, removed)
 	parent := view.Node(dir)
 	if n != nil && isProtectedByStickyBit(parent, n, h.Uid) {
@@ -197,17 +198,17 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 
 // isReadOnly reports whether a request that modifies the node must be refused because the mount is
 // read-only. Files in .lockfs and the daemon's own threads are exempt.
-func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
-	return r.ReadOnly && !nodeid.IsControl(node) && !r.isOwnThread(h.Pid)
+func (ac *accessChecker) isReadOnly(h *fuse.InHeader, node uint64) bool {
+	return ac.options.Restrictions.ReadOnly && !nodeid.IsControl(node) && !ac.isOwnThread(h.Pid)
 }
 
 // checkSetAttr returns an error if the user may not make these attribute changes. Like chmod(2), it
 // also clears the set-group-ID bit in the request if the user is not in the file's group.
-func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
-	if r.isReadOnly(&in.InHeader, in.NodeId) {
+func (ac *accessChecker) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
+	if ac.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
 	}
-	a, st := r.attrOf(&in.InHeader, in.NodeId)
+	a, st := ac.attrOf(&in.InHeader, in.NodeId)
 	if a == nil {
 		return st
 	}
@@ -216,7 +217,7 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	writes := classBits(a, &in.InHeader)&permWrite != 0
 	_, setsGID := in.GetGID()
 	switch {
-	case owns && !r.mayOwnerSetAttr(in, a):
+	case owns && !ac.mayOwnerSetAttr(in, a):
 		return fuse.EPERM
 	case !owns && !mayNonOwnerSetAttr(in, a, writes):
 		return fuse.EPERM
@@ -224,7 +225,7 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 		return fuse.EACCES
 	}
 
-	if owns && a.Gid != r.GID && !setsGID {
+	if owns && a.Gid != ac.options.Restrictions.GID && !setsGID {
 		in.Mode &^= syscall.S_ISGID // as chmod(2) does for a user outside the group
 	}
 	return fuse.OK
@@ -232,12 +233,12 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 
 // mayOwnerSetAttr reports whether the owner of a file with the attributes a may make the requested
 // changes of user and group.
-func (r restrictedFS) mayOwnerSetAttr(in *fuse.SetAttrIn, a *fuse.Attr) bool {
+func (ac *accessChecker) mayOwnerSetAttr(in *fuse.SetAttrIn, a *fuse.Attr) bool {
 	if uid, setsUID := in.GetUID(); setsUID && uid != a.Uid {
 		return false
 	}
 	gid, setsGID := in.GetGID()
-	return !setsGID || gid == a.Gid || gid == r.GID
+	return !setsGID || gid == a.Gid || gid == ac.options.Restrictions.GID
 }
 
 // mayNonOwnerSetAttr reports whether a user who does not own a file with the attributes a may make
@@ -262,31 +263,31 @@ func mayNonOwnerSetAttr(in *fuse.SetAttrIn, a *fuse.Attr, mayWrite bool) bool {
 // checkOpen returns an error if the user may not open the file with these flags. As on NFS, the
 // owner may always open it. This is needed because open(2) with O_CREAT can grant more access than
 // the new file's permission bits do. It is safe because the owner could change those bits anyway.
-func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
-	if r.isZero() {
+func (ac *accessChecker) checkOpen(in *fuse.OpenIn) fuse.Status {
+	if ac.options.Restrictions.isZero() {
 		return fuse.OK
 	}
-	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
+	if nodeid.IsControl(in.NodeId) && ac.control.IsAdministrative(in.NodeId) {
 		return fuse.EACCES
 	}
 
-	alias, _ := r.aliases.Get(in.NodeId)
+	alias, _ := ac.aliases.Get(in.NodeId)
 	if alias.isForRequests() {
-		return r.checkPermission(&in.InHeader, alias.target.dir, permExecute) // each request checks the rest
+		return ac.checkPermission(&in.InHeader, alias.target.dir, permExecute) // each request checks the rest
 	}
 
 	need := [4]uint32{permRead, permWrite, permRead | permWrite, permRead | permWrite}[in.Flags&syscall.O_ACCMODE]
 	if in.Flags&syscall.O_TRUNC != 0 {
 		need |= permWrite
 	}
-	if need&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
+	if need&permWrite != 0 && ac.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
 	}
 
 	if alias.Create {
-		return r.checkPermission(&in.InHeader, alias.target.dir, permExecute) // OPEN checks the rest
+		return ac.checkPermission(&in.InHeader, alias.target.dir, permExecute) // OPEN checks the rest
 	}
-	a, st := r.attrOf(&in.InHeader, in.NodeId)
+	a, st := ac.attrOf(&in.InHeader, in.NodeId)
 	if a != nil && in.Uid != a.Uid && classBits(a, &in.InHeader)&need != need {
 		return fuse.EACCES
 	}
@@ -295,51 +296,51 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 
 // checkMovedDir returns an error if a rename moves a directory to a new parent and the user may not
 // write to the moved directory. Write permission is required because its ".." entry changes.
-func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status {
-	if n := r.host.View().Lookup(in.NodeId, name); n != nil && n.Dir && in.Newdir != in.NodeId {
-		return r.checkPermission(&in.InHeader, n.Ino, permWrite)
+func (ac *accessChecker) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status {
+	if n := ac.host.View().Lookup(in.NodeId, name); n != nil && n.Dir && in.Newdir != in.NodeId {
+		return ac.checkPermission(&in.InHeader, n.Ino, permWrite)
 	}
 	return fuse.OK
 }
 
-func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
-	if r.isReadOnly(h, h.NodeId) {
+func (ac *accessChecker) checkXattrChange(h *fuse.InHeader) fuse.Status {
+	if ac.isReadOnly(h, h.NodeId) {
 		return readOnlyStatus
 	}
-	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && permission.IsSticky(n) && h.Uid != n.UID {
+	if n := ac.host.View().Node(h.NodeId); ac.options.Restrictions.isSquashed(h.Uid) && permission.IsSticky(n) && h.Uid != n.UID {
 		return fuse.EPERM
 	}
-	return r.checkPermission(h, h.NodeId, permWrite)
+	return ac.checkPermission(h, h.NodeId, permWrite)
 }
 
 // checkLookup checks search permission only in .lockfs and below, where names are never cached and so
 // every access causes a LOOKUP. Elsewhere the check would be ineffective, because a name that one user
 // has looked up is cached for all users.
-func (r restrictedFS) checkLookup(h *fuse.InHeader) fuse.Status {
+func (ac *accessChecker) checkLookup(h *fuse.InHeader) fuse.Status {
 	if !nodeid.IsControl(h.NodeId) {
 		return fuse.OK
 	}
-	return r.checkPermission(h, h.NodeId, permExecute)
+	return ac.checkPermission(h, h.NodeId, permExecute)
 }
 
 // checkNewFile is like checkNames, for a MKNOD. It also clears the set-group-ID bit in the request if
 // the file gets a group that the user is not in.
-func (r restrictedFS) checkNewFile(in *fuse.MknodIn) fuse.Status {
-	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK || !r.isSquashed(in.Uid) {
+func (ac *accessChecker) checkNewFile(in *fuse.MknodIn) fuse.Status {
+	if st := ac.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK || !ac.options.Restrictions.isSquashed(in.Uid) {
 		return st
 	}
-	dir := r.node(in.NodeId)
+	dir := ac.node(in.NodeId)
 	isGroupInherited := dir != nil && dir.Perm&syscall.S_ISGID != 0
-	if isGroupInherited && dir.GID != r.GID {
+	if isGroupInherited && dir.GID != ac.options.Restrictions.GID {
 		in.Mode &^= syscall.S_ISGID
 	}
 	return fuse.OK
 }
 
-func (r restrictedFS) checkRename(in *fuse.RenameIn, oldName, newName string) fuse.Status {
+func (ac *accessChecker) checkRename(in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	return cmp.Or(
-		r.checkNames(&in.InHeader, in.NodeId, oldName),
-		r.checkNames(&in.InHeader, in.Newdir, newName),
-		r.checkMovedDir(in, oldName),
+		ac.checkNames(&in.InHeader, in.NodeId, oldName),
+		ac.checkNames(&in.InHeader, in.Newdir, newName),
+		ac.checkMovedDir(in, oldName),
 	)
 }

@@ -21,9 +21,9 @@ const maxSlots = 1 << 20
 
 // ensureSlots implements the slots= alias option, for programs that cannot use extended attributes.
 // It sets the number of slots of a directory that has none, and otherwise checks it.
-func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
+func (xa *xattrs) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
 	for {
-		dir := f.host.View().Node(nodeid.Resource(a.node))
+		dir := xa.host.View().Node(nodeid.Resource(a.node))
 		switch {
 		case dir == nil:
 			return fuse.Status(syscall.ESTALE)
@@ -38,12 +38,12 @@ func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
 			return fuse.OK
 		case isSet:
 			return fuse.ERANGE
-		case f.options.Restrictions.ReadOnly:
+		case xa.options.Restrictions.ReadOnly:
 			return readOnlyStatus
 		}
 
 		in := &fuse.SetXAttrIn{InHeader: *h, Flags: xattrCreate}
-		st := f.setXAttr(in, state.XattrSlots, strconv.AppendUint(nil, uint64(a.Slots), 10))
+		st := xa.set(in, state.XattrSlots, strconv.AppendUint(nil, uint64(a.Slots), 10))
 		if st != fuse.Status(syscall.EEXIST) { // another process has just set it
 			return st
 		}
@@ -52,31 +52,31 @@ func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
 
 // changeSlotCount executes a command that sets or removes a directory's number of slots, and keeps
 // the record in controldir.FormerSlotsXattr.
-func (f *FS) changeSlotCount(c *lockd.Call, ino uint64, command *statepb.Command) error {
+func (xa *xattrs) changeSlotCount(c *lockd.Call, ino uint64, command *statepb.Command) error {
 	op := command.GetSetXattr()
 	newCount, _ := strconv.Atoi(string(op.GetValue()))
 	isRemoval := command.GetRemoveXattr() != nil
 
 	isFirstCount := op.GetCreate()
 	if !isFirstCount && (newCount > 0 || isRemoval) {
-		if _, err := f.host.Barrier(c); err != nil { // another host may have just raised the number
+		if _, err := xa.host.Barrier(c); err != nil { // another host may have just raised the number
 			return err
 		}
-		if dir := f.host.View().Node(ino); dir != nil { // otherwise, the change itself fails
+		if dir := xa.host.View().Node(ino); dir != nil { // otherwise, the change itself fails
 			isFirstCount = !isRemoval && controldir.SlotCountIn(dir, state.XattrSlots) == 0
-			if err := f.recordFormerSlots(c, dir, newCount); err != nil {
+			if err := xa.recordFormerSlots(c, dir, newCount); err != nil {
 				return err
 			}
 		}
 	}
 
-	if _, err := f.host.Execute(c, command); err != nil {
+	if _, err := xa.host.Execute(c, command); err != nil {
 		return err
 	}
 	if isFirstCount {
 		// This fails if there is a record already. Without one, every numbered lock counts, which is safe.
 		start := &statepb.SetXattr{Ino: ino, Name: []byte(controldir.FormerSlotsXattr), Value: op.GetValue(), Create: true}
-		_, _ = f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: start}})
+		_, _ = xa.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: start}})
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (f *FS) changeSlotCount(c *lockd.Call, ino uint64, command *statepb.Command
 // recordFormerSlots records a directory's number of slots if newCount is lower, or 0 for a removal.
 // The record must come first, so that whoever sees the lower number also counts the holders of the
 // removed slots.
-func (f *FS) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) error {
+func (xa *xattrs) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) error {
 	count := controldir.SlotCountIn(dir, state.XattrSlots)
 	recorded := controldir.SlotCountIn(dir, controldir.FormerSlotsXattr)
 	// Without a record, the number may have been higher before, so it must stay unknown.
@@ -96,7 +96,7 @@ func (f *FS) recordFormerSlots(c *lockd.Call, dir *state.Node, newCount int) err
 		count = maxSlots
 	}
 	op := &statepb.SetXattr{Ino: dir.Ino, Name: []byte(controldir.FormerSlotsXattr), Value: []byte(strconv.Itoa(count))}
-	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
+	_, err := xa.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
 	return err
 }
 
