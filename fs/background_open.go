@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
@@ -29,7 +30,7 @@ const maxTryLockDelay = 5 * time.Second
 
 // A backgroundOpen is an OPEN that has been answered, but has not requested its lock yet.
 type backgroundOpen struct {
-	fs       *FS
+	opens    *backgroundOpens
 	in       fuse.OpenIn
 	alias    aliasNode
 	openedAt time.Duration
@@ -51,37 +52,46 @@ type backgroundOpen struct {
 	stop         chan struct{} // closed to interrupt the goroutine
 }
 
-// openInBackground handles the OPEN of an alias with the background option.
-func (f *FS) openInBackground(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+// open handles the OPEN of an alias with the background option.
+func (s *backgroundOpens) open(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	switch {
-	case in.Flags&(syscall.O_TRUNC|syscall.O_SYNC) != 0, f.rules.hasDomains:
+	case in.Flags&(syscall.O_TRUNC|syscall.O_SYNC) != 0, s.rules.hasDomains:
 		return fuse.EINVAL
-	case a.FeedID != 0 && f.findFeed(in.Uid, a.FeedID) == nil:
+	case a.FeedID != 0 && s.findFeed(in.Uid, a.FeedID) == nil:
 		return fuse.Status(syscall.ENXIO)
 	}
-	if err := f.host.Memory().Check(in.Uid, fileBytes+backgroundOpenBytes); err != nil {
+	if err := s.host.Memory().Check(in.Uid, fileBytes+backgroundOpenBytes); err != nil {
 		return status(err, lockCall)
 	}
 
-	b := &backgroundOpen{fs: f, in: *in, alias: a}
-	fileID, errno := b.start(f.call(&in.InHeader, cancel))
+	b := &backgroundOpen{opens: s, in: *in, alias: a}
+	fileID, errno := b.start(s.call(&in.InHeader, cancel))
 	out.Fh = fileID
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO
 	return fuse.Status(errno)
 }
 
+// openForChannel is like openInBackground, for a channel's request. c describes the channel's process.
+// It returns the ID of the handle.
+func (s *backgroundOpens) openForChannel(c *lockd.Call, a aliasNode, flags uint32, lane *openLane) (fileID uint64, _ syscall.Errno) {
+	b := &backgroundOpen{opens: s, alias: a, process: c.PID, lane: lane}
+	b.in.NodeId = nodeid.Channel
+	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: c.UID, Gid: c.GID}, Pid: c.PID}
+	b.in.Flags = flags
+	return b.start(c)
+}
+
 // start requests the lock, or else leaves that to a goroutine. It returns the ID of the handle.
 func (b *backgroundOpen) start(c *lockd.Call) (fileID uint64, _ syscall.Errno) {
-	f := b.fs
-	if !f.host.HasCapacityForLocks(c.UID, f.backgroundOpens.countOf(c.UID)+1) {
+	if !b.opens.host.HasCapacityForLocks(c.UID, b.opens.countOf(c.UID)+1) {
 		return 0, syscall.ENOLCK
 	}
 
-	b.openedAt = f.host.Now()
+	b.openedAt = b.opens.host.Now()
 	if ino := b.findReadyFile(c); ino != 0 {
 		h, errno := b.requestLock(c, ino, 0)
 		if errno == 0 {
-			fileID = f.handles.add(h, c.UID)
+			fileID = b.opens.handles.add(h, c.UID)
 			b.joinFeed(h)
 		}
 		if errno != syscall.ESTALE {
@@ -92,28 +102,28 @@ func (b *backgroundOpen) start(c *lockd.Call) (fileID uint64, _ syscall.Errno) {
 	if b.process == 0 {
 		b.process = process.Tgid(c.PID)
 	}
-	b.groups = f.permissions.VisibilityOf(c).User.ListGroups()
-	b.placeholder = f.newPlaceholder(&b.in)
-	b.fileID = f.handles.add(b.placeholder, c.UID)
+	b.groups = b.opens.permissions.VisibilityOf(c).User.ListGroups()
+	b.placeholder = b.opens.newPlaceholder(&b.in)
+	b.fileID = b.opens.handles.add(b.placeholder, c.UID)
 	b.joinFeed(b.placeholder)
-	f.backgroundOpens.add(b)
+	b.opens.add(b)
 	return b.fileID, 0
 }
 
 // findReadyFile returns the inode number of the file if its lock can be requested right away, and
 // otherwise 0.
 func (b *backgroundOpen) findReadyFile(c *lockd.Call) uint64 {
-	f, t := b.fs, b.alias.target
-	v := f.host.View()
+	t := b.alias.target
+	v := b.opens.host.View()
 	dir := v.Node(t.dir)
-	n := f.creator.findTarget(&b.in.InHeader, t)
-	if f.isLockName(t.name) {
+	n := b.opens.creator.findTarget(&b.in.InHeader, t)
+	if b.opens.isLockName(t.name) {
 		n = dir
 	}
 	switch {
-	case n == nil, dir == nil, !f.permissions.MaySearch(c, dir):
+	case n == nil, dir == nil, !b.opens.permissions.MaySearch(c, dir):
 		return 0
-	case f.backgroundOpens.hasTarget(t), v.MayBeEphemeral(n) && f.host.HasMissedKey(t.dir, t.name):
+	case b.opens.hasTarget(t), v.MayBeEphemeral(n) && b.opens.host.HasMissedKey(t.dir, t.name):
 		return 0
 	case b.alias.keepsFileIn(dir) && n.IsKeyFile():
 		return 0
@@ -129,13 +139,12 @@ func (b *backgroundOpen) run(stop <-chan struct{}) {
 		b.replacePlaceholder(h)
 	case syscall.EINTR: // withdrawn, or paused for a reload
 	default:
-		b.fs.backgroundOpens.finish(b, func() { b.placeholder.Notice(b.failureNotice(errno)) })
+		b.opens.finish(b, func() { b.placeholder.Notice(b.failureNotice(errno)) })
 	}
 }
 
 // createAndRequest is the counterpart of openCreatingAlias.
 func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscall.Errno) {
-	f := b.fs
 	if errno := b.await(stop, b.turn); errno != 0 {
 		return nil, errno
 	}
@@ -146,9 +155,9 @@ func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscal
 		default:
 		}
 		timeout := creationTimeout(b.remainingWait(), !b.isTryLock())
-		ino, isNew, errno := f.creator.findOrCreate(b.call(stop), &b.in, b.alias, timeout)
+		ino, isNew, errno := b.opens.creator.findOrCreate(b.call(stop), &b.in, b.alias, timeout)
 		if errno == 0 {
-			errno = b.await(stop, f.hostMounts.pendingOps.DoneOf(ino))
+			errno = b.await(stop, b.opens.hostMounts.pendingOps.DoneOf(ino))
 		}
 		if errno != 0 {
 			return nil, errno
@@ -163,7 +172,7 @@ func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscal
 			continue
 		}
 		if errno != 0 && isNew {
-			f.ephemeral.deleteIfUnlocked(ino)
+			b.opens.ephemeral.deleteIfUnlocked(ino)
 		}
 		return h, errno
 	}
@@ -206,32 +215,30 @@ func (b *backgroundOpen) timeoutErrno() syscall.Errno {
 // requestLock returns a new handle that has requested the lock on a file. ESTALE means that the file
 // is gone, or that an operation is pending on it; see countOpen.
 func (b *backgroundOpen) requestLock(c *lockd.Call, ino uint64, proven permission.Set) (*handle, syscall.Errno) {
-	f := b.fs
-	f.openNodes.Add(ino, c.UID, b.in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
-	h := f.newHandle(&b.in, ino)
+	b.opens.openNodes.Add(ino, c.UID, b.in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
+	h := b.opens.handleParts.newHandle(ino, openingOf(&b.in, b.openedAt))
 	h.lock.Opener = c.PID
-	h.lock.Opened = b.openedAt
 	h.ownMode = true
 
 	o := b.alias.openRequest()
 	o.ino = ino
 	o.wait = b.remainingWait()
 	o.kernelChecked = proven
-	if err := h.requestWithoutWaiting(c, o, b.isTryLock()); err != nil {
+	if err := b.opens.opener.requestWithoutWaiting(c, h, o, b.isTryLock()); err != nil {
 		h.close()
 		return nil, errno(err, lockCall)
 	}
 
-	f.emptyFiles.takeCreation(ino)
-	h.bindAlias(o.aliasFile)
-	f.staleSizes.FileOpened(b.in.NodeId)
-	h.applyOptions(o)
+	b.opens.emptyFiles.takeCreation(ino)
+	b.opens.opener.bindAlias(h, o.aliasFile)
+	b.opens.staleSizes.FileOpened(b.in.NodeId)
+	b.opens.opener.applyOptions(h, o)
 	return h, 0
 }
 
 // requestWithoutWaiting is the counterpart of handle.open.
-func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock bool) error {
-	isBusy := h.fs.hostMounts.pendingOps.DoneOf(h.ino) != nil
+func (fo *fileOpener) requestWithoutWaiting(c *lockd.Call, h *handle, o openRequest, isTryLock bool) error {
+	isBusy := fo.hostMounts.pendingOps.DoneOf(h.ino) != nil
 	n := h.currentNode()
 	switch {
 	case isBusy || n == nil || n.IsUnlinked():
@@ -240,18 +247,18 @@ func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock b
 		return state.IsSymlink
 	}
 
-	h.setPermissions(c, n, o.kernelChecked)
-	if err := h.fs.locks.checkRequest(h, o.mode, o.flags); err != nil {
+	fo.setPermissions(c, h, n, o.kernelChecked)
+	if err := fo.locks.checkRequest(h, o.mode, o.flags); err != nil {
 		return err
 	}
-	if err := h.fs.locks.requestAsync(c, h, o.lockRequest(isTryLock)); err != nil {
+	if err := fo.locks.requestAsync(c, h, o.lockRequest(isTryLock)); err != nil {
 		return err
 	}
-	if h.hasMissedFile() {
+	if fo.hasMissedFile(h) {
 		return state.NotFound
 	}
 	if o.grace != 0 {
-		return h.fs.locks.setGrace(h, o.grace)
+		return fo.locks.setGrace(h, o.grace)
 	}
 	return nil
 }
@@ -259,11 +266,11 @@ func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock b
 // hasMissedFile reports whether a request came just after the release that deletes its file. The
 // open must then start over while it still has its turn, or later opens would overtake it. A check
 // before the request would not do, because the release could come in between.
-func (h *handle) hasMissedFile() bool {
+func (fo *fileOpener) hasMissedFile(h *handle) bool {
 	if h.lock.Mode() != queue.None {
 		return false
 	}
-	isReleasing := h.fs.host.IsReleasingLazily(h.ino) // for a directory: one of its files
+	isReleasing := fo.host.IsReleasingLazily(h.ino) // for a directory: one of its files
 	n := h.currentNode()
 	return n == nil || (isReleasing && !n.Dir)
 }
@@ -272,17 +279,17 @@ func (h *handle) hasMissedFile() bool {
 // up. The feed and the pollers hear of a grant only afterward, so they never find the placeholder.
 func (b *backgroundOpen) replacePlaceholder(h *handle) {
 	isReplaced := false
-	b.fs.backgroundOpens.finish(b, func() { isReplaced = b.fs.handles.replace(b.fileID, h) })
+	b.opens.finish(b, func() { isReplaced = b.opens.handles.replace(b.fileID, h) })
 	if !isReplaced {
-		h.fs.writer.setInvalidatesAtClose(h, false)
+		b.opens.writer.setInvalidatesAtClose(h, false)
 		h.close()
 		return
 	}
 
 	b.joinFeed(h)
-	if key := b.placeholder.fs.notices.pollKey(b.placeholder); key != 0 {
-		h.fs.notices.notePoll(h, key, conn.PollScheduleNotify)
-		h.fs.notices.wakePollers(h)
+	if key := b.opens.notices.pollKey(b.placeholder); key != 0 {
+		b.opens.notices.notePoll(h, key, conn.PollScheduleNotify)
+		b.opens.notices.wakePollers(h)
 	}
 	b.placeholder.close()
 }
@@ -292,8 +299,8 @@ func (b *backgroundOpen) joinFeed(h *handle) {
 	if b.alias.FeedID == 0 {
 		return
 	}
-	member := h.fs.notices.joinFeed(h, b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
-	if member != nil && h.fs.notices.hasOutcome(h) {
+	member := b.opens.notices.joinFeed(h, b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
+	if member != nil && b.opens.notices.hasOutcome(h) {
 		member.NoteChange()
 	}
 }
@@ -317,7 +324,7 @@ func (b *backgroundOpen) isTryLock() bool {
 }
 
 func (b *backgroundOpen) remainingWait() time.Duration {
-	age := b.fs.host.Now() - b.openedAt
+	age := b.opens.host.Now() - b.openedAt
 	return remainingWait(b.alias.Wait, time.Now().Add(-age))
 }
 
@@ -329,19 +336,29 @@ func (b *backgroundOpen) export() BackgroundOpenHandover {
 	return x
 }
 
-// importBackgroundOpen restores an open whose placeholder, and alias or channel, have been imported.
-func (f *FS) importBackgroundOpen(x BackgroundOpenHandover) {
-	h := f.handles.getHandle(x.FileID)
-	f.notices.forgetFailure(h)
+// importFrom restores the opens, paused, once their placeholders, aliases and channels have been imported.
+func (s *backgroundOpens) importFrom(h *Handover, laneOf laneFinder) {
+	s.pause()
+	for _, x := range h.BackgroundOpens {
+		s.importOpen(x, laneOf)
+	}
+}
 
-	b := &backgroundOpen{fs: f, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
-	b.alias, _ = f.aliases.Get(h.nodeID())
+// A laneFinder returns the lane of the channel that a user has on a feed.
+type laneFinder func(uid uint32, feedID uint64) *openLane
+
+func (s *backgroundOpens) importOpen(x BackgroundOpenHandover, laneOf laneFinder) {
+	h := s.handles.getHandle(x.FileID)
+	s.notices.forgetFailure(h)
+
+	b := &backgroundOpen{opens: s, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
+	b.alias, _ = s.aliases.Get(h.nodeID())
 	if x.ChannelAlias != nil {
 		b.alias = importAlias(*x.ChannelAlias)
-		b.lane = &f.channels.find(f.findFeed(h.lock.OpenerUID, b.alias.FeedID)).opens
+		b.lane = laneOf(h.lock.OpenerUID, b.alias.FeedID)
 	}
 	b.in.NodeId = h.nodeID()
 	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: h.lock.OpenerUID, Gid: x.GID}, Pid: h.lock.Opener}
 	b.in.Flags = x.Flags
-	f.backgroundOpens.add(b)
+	s.add(b)
 }

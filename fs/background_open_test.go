@@ -54,7 +54,7 @@ func checkOrderOfBackgroundOpens(t *testing.T) {
 	r.member.SetDeliveryPaused(false)
 	r.lock.backgroundOpens.running.Wait()
 
-	if key := r.lock.handles.get(files[1]).(*handle).fs.notices.pollKey(r.lock.handles.get(files[1]).(*handle)); key != 9 {
+	if key := r.lock.notices.pollKey(r.lock.handles.get(files[1]).(*handle)); key != 9 {
 		t.Errorf("poll key after the creation = %d, want 9", key)
 	}
 	for tag := 2; tag <= 20; tag++ {

@@ -28,6 +28,15 @@ type openLane struct {
 // backgroundOpens holds a mount's background opens until they have requested their locks. Those
 // for the same name take turns, so that they join the lock's queue in the order of their OPENs.
 type backgroundOpens struct {
+	*core
+	opener      *fileOpener
+	writer      *valueWriter
+	creator     *fileCreator
+	emptyFiles  *emptyFiles
+	ephemeral   *ephemeralFiles
+	handleParts *handleParts
+	notices     *lockNotices
+
 	mu         sync.Mutex
 	byFileID   map[uint64]*backgroundOpen
 	byTarget   map[aliasTarget]*list.List // of *backgroundOpen, oldest first
@@ -59,7 +68,7 @@ func (s *backgroundOpens) add(b *backgroundOpen) {
 		return
 	}
 	b.lanePosition = b.lane.queue.PushBack(b)
-	b.fs.host.Memory().Add(b.in.Uid, queuedOpenBytes)
+	s.host.Memory().Add(b.in.Uid, queuedOpenBytes)
 	s.fillLane(b.lane)
 	if !b.isAdmitted() && b.alias.Wait != 0 {
 		b.laneTimer = time.AfterFunc(b.patienceInLane(), func() { s.expireInLane(b) })
@@ -73,7 +82,7 @@ func (b *backgroundOpen) patienceInLane() time.Duration {
 	if b.isTryLock() {
 		since, limit = max(b.openedAt, b.lane.movedAt), maxTryLockDelay
 	}
-	return limit - (b.fs.host.Now() - since)
+	return limit - (b.opens.host.Now() - since)
 }
 
 // expireInLane fails an open that has waited for room for too long.
@@ -94,7 +103,7 @@ func (s *backgroundOpens) expireInLane(b *backgroundOpen) {
 
 // admit charges an open for its goroutine, and starts that. The caller must hold mu.
 func (s *backgroundOpens) admit(b *backgroundOpen) {
-	b.fs.host.Memory().Add(b.in.Uid, backgroundOpenBytes)
+	s.host.Memory().Add(b.in.Uid, backgroundOpenBytes)
 	if !s.isPaused {
 		s.start(b)
 	}
@@ -105,12 +114,12 @@ func (s *backgroundOpens) admit(b *backgroundOpen) {
 func (s *backgroundOpens) fillLane(lane *openLane) {
 	for lane.queue.Len() > 0 && lane.width < maxLaneWidth {
 		b := lane.queue.Front().Value.(*backgroundOpen)
-		if lane.width > 0 && b.fs.host.Memory().Check(b.in.Uid, laneMemoryRatio*lane.width*backgroundOpenBytes) != nil {
+		if lane.width > 0 && s.host.Memory().Check(b.in.Uid, laneMemoryRatio*lane.width*backgroundOpenBytes) != nil {
 			return
 		}
 		b.leaveLaneQueue()
 		lane.width++
-		lane.movedAt = b.fs.host.Now()
+		lane.movedAt = s.host.Now()
 		s.admit(b)
 	}
 }
@@ -121,7 +130,7 @@ func (b *backgroundOpen) leaveLaneQueue() {
 	if b.laneTimer != nil {
 		b.laneTimer.Stop()
 	}
-	b.fs.host.Memory().Add(b.in.Uid, -queuedOpenBytes)
+	b.opens.host.Memory().Add(b.in.Uid, -queuedOpenBytes)
 }
 
 func (b *backgroundOpen) isAdmitted() bool { return b.lanePosition == nil }
@@ -197,7 +206,7 @@ func (s *backgroundOpens) vacate(b *backgroundOpen) {
 		b.leaveLaneQueue()
 		return
 	}
-	b.fs.host.Memory().Add(b.in.Uid, -backgroundOpenBytes)
+	s.host.Memory().Add(b.in.Uid, -backgroundOpenBytes)
 	if b.lane != nil {
 		b.lane.width--
 		s.fillLane(b.lane)

@@ -35,12 +35,12 @@ type loan struct {
 }
 
 // borrowOwnLock makes h, which is being opened, a borrower of the calling process's lock.
-func (h *handle) borrowOwnLock(c *lockd.Call, o openRequest, try bool) syscall.Errno {
+func (fo *fileOpener) borrowOwnLock(c *lockd.Call, h *handle, o openRequest, try bool) syscall.Errno {
 	if !h.permissions.Includes(permission.Write) {
 		return syscall.EACCES
 	}
 	c.ParkOnce() // findLender may read from /proc
-	lender, errno := h.fs.finder.findLender(c, o)
+	lender, errno := fo.finder.findLender(c, o)
 	if errno != 0 {
 		return errno
 	}
@@ -50,22 +50,22 @@ func (h *handle) borrowOwnLock(c *lockd.Call, o openRequest, try bool) syscall.E
 	}
 	defer lender.lockTurnstile.Leave()
 	switch mode := lender.lock.Mode(); {
-	case h.fs.host.CheckLock(&lender.lock) != nil:
+	case fo.host.CheckLock(&lender.lock) != nil:
 		return syscall.EIO
 	case mode == queue.None:
 		return syscall.ENOLCK
 	case !mode.Writes():
 		return syscall.EACCES
-	case h.fs.writer.lentLoan(lender) != nil:
+	case fo.writer.lentLoan(lender) != nil:
 		return syscall.EBUSY
 	}
 
-	h.holderPID = h.fs.host.ProcessOf(&h.lock, c.PID)
-	h.fs.writer.lendTo(lender, h)
+	h.holderPID = fo.host.ProcessOf(&h.lock, c.PID)
+	fo.writer.lendTo(lender, h)
 
 	// RELEASE cannot wait for the turnstile. It removes the lender from the table before it looks for
 	// a loan, so either it has seen this loan, or the lender is missing here.
-	if !slices.Contains(h.fs.handles.ofResource(h.ino), lender) {
+	if !slices.Contains(fo.handles.ofResource(h.ino), lender) {
 		return syscall.ENOLCK
 	}
 	return 0

@@ -31,7 +31,7 @@ func TestUnlockWaitsForTheBorrowersCommit(t *testing.T) {
 				lender := r.lock.handles.get(lockFh).(*handle)
 				// Without a kernel, /proc shows no descriptor by which the alias could find the lender.
 				writerFh := r.open(r.lock, node, syscall.O_RDONLY, 0, fuse.OK)
-				lender.fs.writer.lendTo(lender, r.lock.handles.get(writerFh).(*handle))
+				lender.parts.writer.lendTo(lender, r.lock.handles.get(writerFh).(*handle))
 				r.write(r.lock, writerFh, 0, "new", writer, fuse.OK)
 
 				r.member.SetDeliveryPaused(true)

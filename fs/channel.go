@@ -42,12 +42,12 @@ const (
 )
 
 type channel struct {
-	fs      *FS
-	feed    *feed.Feed
-	uid     uint32
-	process uint32 // 0 if the daemon cannot see it
-	opens   openLane
-	ended   chan struct{} // closed with mu held
+	channels *channels
+	feed     *feed.Feed
+	uid      uint32
+	process  uint32 // 0 if the daemon cannot see it
+	opens    openLane
+	ended    chan struct{} // closed with mu held
 
 	mu              sync.Mutex
 	thread          uint32 // if not 0, the channel also ends with this thread
@@ -58,9 +58,9 @@ type channel struct {
 	descriptorCount int
 }
 
-func (f *FS) newChannel(file *feed.Feed, uid, process uint32) *channel {
+func (t *channels) newChannel(file *feed.Feed, uid, process uint32) *channel {
 	return &channel{
-		fs: f, feed: file, uid: uid, process: process, ended: make(chan struct{}),
+		channels: t, feed: file, uid: uid, process: process, ended: make(chan struct{}),
 		dirs: make(map[uint32]attachedDir), locks: make(map[uint64]*channelLock),
 	}
 }
@@ -96,7 +96,7 @@ func (ch *channel) bindToThread(thread uint32) {
 func (ch *channel) watchOwner() {
 	ticker := time.NewTicker(ownerCheckInterval)
 	defer ticker.Stop()
-	stop := ch.fs.ctx.Done()
+	stop := ch.channels.ctx.Done()
 	for {
 		select {
 		case <-ch.ended:
@@ -105,9 +105,9 @@ func (ch *channel) watchOwner() {
 			return
 		case <-ticker.C:
 		}
-		if ch.hasOwnerEnded() && ch.fs.channels.work.Enter(stop) {
+		if ch.hasOwnerEnded() && ch.channels.work.Enter(stop) {
 			ch.end()
-			ch.fs.channels.work.Leave()
+			ch.channels.work.Leave()
 		}
 	}
 }
@@ -146,17 +146,15 @@ func (ch *channel) noteClose(c *lockd.Call) {
 	if ch.checkSender(c.PID) != 0 || ch.process == 0 || !process.IsCertainlyExiting(c.PID) {
 		return
 	}
-
-	f := ch.fs
 	handles := ch.listHandles()
-	if f.host.HasFencedHolders() {
+	if ch.channels.host.HasFencedHolders() {
 		for _, h := range handles {
-			f.host.NoteClose(c, &h.lock, h.ino, nil)
+			ch.channels.host.NoteClose(c, &h.lock, h.ino, nil)
 		}
 	}
 	ch.end()
 	for _, h := range handles {
-		f.awaitPendingMark(c, h.ino)
+		ch.channels.awaitPendingMark(c, h.ino)
 	}
 }
 
@@ -170,7 +168,7 @@ func (ch *channel) listHandles() (handles []*handle) {
 	ch.mu.Unlock()
 
 	for _, id := range fileIDs {
-		if h := ch.fs.handles.getHandle(id); h != nil && !h.isPlaceholder() {
+		if h := ch.channels.handles.getHandle(id); h != nil && !h.isPlaceholder() {
 			handles = append(handles, h)
 		}
 	}
@@ -197,11 +195,18 @@ func (ch *channel) end() {
 	// The feed ends first, so that no grant is read after the lock has passed on.
 	ch.feed.End()
 	ch.closeUnfinished(idleLocks...)
-	ch.fs.channels.remove(ch)
+	ch.channels.remove(ch)
 }
 
-// channelTable holds the channels of a mount.
-type channelTable struct {
+// channels holds the channels of a mount.
+type channels struct {
+	*core
+	locks           *fileLocks
+	notices         *lockNotices
+	writer          *valueWriter
+	backgroundOpens *backgroundOpens
+	freshness       *freshness
+
 	// work counts the channels' workers, and the ends that no request has caused. A reload waits for
 	// them, so it never has to hand over a request in progress.
 	work pause.Gate
@@ -211,14 +216,14 @@ type channelTable struct {
 }
 
 // find returns a feed's channel, or nil.
-func (t *channelTable) find(file *feed.Feed) *channel {
+func (t *channels) find(file *feed.Feed) *channel {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.byFeed[file]
 }
 
 // findOfSender returns the channel with that feed ID that belongs to a thread's process, or nil.
-func (t *channelTable) findOfSender(feedID uint64, thread uint32) *channel {
+func (t *channels) findOfSender(feedID uint64, thread uint32) *channel {
 	for _, ch := range t.all() {
 		if ch.feed.ID() == feedID && ch.process != 0 && ch.checkSender(thread) == 0 {
 			return ch
@@ -228,7 +233,7 @@ func (t *channelTable) findOfSender(feedID uint64, thread uint32) *channel {
 }
 
 // add registers a channel, unless its feed has one already, and returns the feed's channel.
-func (t *channelTable) add(ch *channel) *channel {
+func (t *channels) add(ch *channel) *channel {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if earlier := t.byFeed[ch.feed]; earlier != nil {
@@ -238,25 +243,25 @@ func (t *channelTable) add(ch *channel) *channel {
 		t.byFeed = make(map[*feed.Feed]*channel)
 	}
 	t.byFeed[ch.feed] = ch
-	ch.fs.host.Memory().Add(ch.uid, channelBytes)
+	t.host.Memory().Add(ch.uid, channelBytes)
 	return ch
 }
 
-func (t *channelTable) remove(ch *channel) {
+func (t *channels) remove(ch *channel) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.byFeed, ch.feed)
-	ch.fs.host.Memory().Add(ch.uid, -channelBytes)
+	t.host.Memory().Add(ch.uid, -channelBytes)
 }
 
-func (t *channelTable) all() []*channel {
+func (t *channels) all() []*channel {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Collect(maps.Values(t.byFeed))
 }
 
 // watchAll starts to watch the owners of the channels that a reload has imported.
-func (t *channelTable) watchAll() {
+func (t *channels) watchAll() {
 	for _, ch := range t.all() {
 		ch.startWatching()
 	}
@@ -269,7 +274,7 @@ func (ch *channel) startWatching() {
 }
 
 // awaitDelivery lets programs read their last answers, before the mount is closed.
-func (t *channelTable) awaitDelivery() {
+func (t *channels) awaitDelivery() {
 	ctx, cancel := context.WithTimeout(context.Background(), maxDeliveryTime)
 	defer cancel()
 	for _, ch := range t.all() {
@@ -278,6 +283,16 @@ func (t *channelTable) awaitDelivery() {
 }
 
 // stop waits for the workers, and starts no more. The mount must serve no further requests.
-func (t *channelTable) stop() {
+func (t *channels) stop() {
 	_ = t.work.Pause(context.Background()) // it fails only if the context ends
+}
+
+// pause waits for the workers, and holds back new ones until resume.
+func (t *channels) pause(ctx context.Context) error { return t.work.Pause(ctx) }
+
+func (t *channels) resume() { t.work.Resume() }
+
+// laneOf returns the lane of a user's channel, for an open that a reload has handed over.
+func (t *channels) laneOf(uid uint32, feedID uint64) *openLane {
+	return &t.find(t.findFeed(uid, feedID)).opens
 }

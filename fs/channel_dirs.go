@@ -51,10 +51,9 @@ func (d attachedDir) isCurrent(v *state.View) bool {
 
 // attach records the directory of an alias under its number.
 func (ch *channel) attach(c *lockd.Call, a aliasNode, isWritable bool) syscall.Errno {
-	f := ch.fs
 	d := attachedDir{IsWritable: isWritable, GID: c.GID}
-	d.Groups = append([]uint32{c.GID}, f.permissions.VisibilityOf(c).User.ListGroups()...)
-	v := f.host.View()
+	d.Groups = append([]uint32{c.GID}, ch.channels.permissions.VisibilityOf(c).User.ListGroups()...)
+	v := ch.channels.host.View()
 	for n := v.Node(a.target.dir); n != nil; n = v.Node(n.Parent) {
 		d.Path = append(d.Path, pathStepOf(n))
 		if n.Ino == rootIno {
@@ -73,7 +72,7 @@ func (ch *channel) attach(c *lockd.Call, a aliasNode, isWritable bool) syscall.E
 		return syscall.ENXIO
 	case isTaken && earlier.ino() != d.ino(): // requests for the earlier one may be on their way
 		return syscall.EEXIST
-	case f.host.Memory().Take(ch.uid, d.size()) != nil:
+	case ch.channels.host.Memory().Take(ch.uid, d.size()) != nil:
 		return syscall.ENOMEM
 	}
 	ch.removeDir(a.Dir)
@@ -88,7 +87,7 @@ func (ch *channel) findDir(c *lockd.Call, number uint32) (_ attachedDir, ok bool
 	d, ok := ch.dirs[number]
 	ok = ok && ch.descriptorCount > 0
 	ch.mu.Unlock()
-	return d, ok && c.UID == ch.uid && c.GID == d.GID && d.isCurrent(ch.fs.host.View())
+	return d, ok && c.UID == ch.uid && c.GID == d.GID && d.isCurrent(ch.channels.host.View())
 }
 
 func (ch *channel) detach(number uint32) {
@@ -100,7 +99,7 @@ func (ch *channel) detach(number uint32) {
 // removeDir forgets a directory, if it is attached. The caller must hold mu.
 func (ch *channel) removeDir(number uint32) {
 	if d, ok := ch.dirs[number]; ok {
-		ch.fs.host.Memory().Add(ch.uid, -d.size())
+		ch.channels.host.Memory().Add(ch.uid, -d.size())
 		delete(ch.dirs, number)
 	}
 }

@@ -8,9 +8,9 @@ import (
 
 // Suspend has waited for the channels' workers, so no lock has a request in progress or queued.
 
-func (f *FS) exportFeed(file *feed.Feed) *FeedHandover {
+func (t *channels) exportFeed(file *feed.Feed) *FeedHandover {
 	x := &FeedHandover{ID: file.ID(), IsEnded: file.IsEnded(), Answers: file.UnreadAnswers()}
-	ch := f.channels.find(file)
+	ch := t.find(file)
 	if ch == nil {
 		return x
 	}
@@ -37,30 +37,30 @@ func (r *requestFile) export(map[uint32]int) FileHandover {
 }
 
 // importRequestFile returns a descriptor that importChannels has yet to link to its channel.
-func (f *FS) importRequestFile(x *RequestsHandover, uid uint32) *requestFile {
-	r := f.newRequestFile(nil, uid)
+func (t *channels) importRequestFile(x *RequestsHandover, uid uint32) *requestFile {
+	r := t.newRequestFile(nil, uid)
 	r.lines = x.Lines
-	f.host.Memory().Set(&r.charge, cap(r.lines.Start))
+	t.host.Memory().Set(&r.charge, cap(r.lines.Start))
 	return r
 }
 
-// importChannels must follow rejoinFeed, so that a loss still precedes the answer that it caused.
-func (f *FS) importChannels(files []FileHandover) {
+// importFrom must follow rejoinFeed, so that a loss still precedes the answer that it caused.
+func (t *channels) importFrom(files []FileHandover) {
 	for _, x := range files {
 		if x.Feed != nil {
-			f.importChannel(f.findFeed(x.UID, x.Feed.ID), x)
+			t.importChannel(t.findFeed(x.UID, x.Feed.ID), x)
 		}
 	}
 	for _, x := range files {
 		if x.Requests != nil {
-			ch := f.channels.find(f.findFeed(x.UID, x.Requests.FeedID))
+			ch := t.find(t.findFeed(x.UID, x.Requests.FeedID))
 			ch.countDescriptor(1)
-			f.handles.get(x.ID).(*requestFile).channel = ch
+			t.handles.get(x.ID).(*requestFile).channel = ch
 		}
 	}
 }
 
-func (f *FS) importChannel(file *feed.Feed, x FileHandover) {
+func (t *channels) importChannel(file *feed.Feed, x FileHandover) {
 	for _, answer := range x.Feed.Answers {
 		file.Answer(answer)
 	}
@@ -72,11 +72,11 @@ func (f *FS) importChannel(file *feed.Feed, x FileHandover) {
 		return
 	}
 
-	ch := f.channels.add(f.newChannel(file, x.UID, exported.Process))
+	ch := t.add(t.newChannel(file, x.UID, exported.Process))
 	ch.thread = exported.Thread
 	for number, d := range exported.Dirs {
 		ch.dirs[number] = d
-		f.host.Memory().Add(ch.uid, d.size())
+		t.host.Memory().Add(ch.uid, d.size())
 	}
 	for _, l := range exported.Locks {
 		ch.locks[l.Tag] = &channelLock{fileID: l.FileID, gid: l.GID, isWritable: l.IsWritable, hasFailedSet: l.HasFailedSet}

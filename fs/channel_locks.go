@@ -3,9 +3,6 @@ package fs
 import (
 	"syscall"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
-	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/requestline"
 	"github.com/lockfs/lockfs/lockd"
 )
@@ -74,27 +71,25 @@ func (ch *channel) startLock(c *lockd.Call, r requestline.Request) syscall.Errno
 
 // open does what the open of the request's alias would do, and returns the ID of the handle.
 func (ch *channel) open(sender *lockd.Call, r requestline.Request, d attachedDir) (fileID uint64, _ syscall.Errno) {
-	f := ch.fs
-	if !r.Alias.Create && !f.isLockName(r.Name) {
+	if !r.Alias.Create && !ch.channels.isLockName(r.Name) {
 		return 0, syscall.EINVAL
 	}
-	if uint64(len(r.Name)) > f.host.View().Limits().NameLen {
+	if uint64(len(r.Name)) > ch.channels.host.View().Limits().NameLen {
 		return 0, syscall.ENAMETOOLONG
 	}
-	if err := f.host.Memory().Check(ch.uid, fileBytes+channelLockBytes+queuedOpenBytes); err != nil {
+	if err := ch.channels.host.Memory().Check(ch.uid, fileBytes+channelLockBytes+queuedOpenBytes); err != nil {
 		return 0, errno(err, lockCall)
 	}
 
-	b := &backgroundOpen{fs: f, process: ch.process, lane: &ch.opens}
-	b.alias = aliasNode{Alias: r.Alias, target: aliasTarget{dir: d.ino(), name: r.Name, uid: ch.uid}}
-	b.alias.FeedID = ch.feed.ID()
-	b.alias.Tag = r.Tag
-	b.in.NodeId = nodeid.Channel
-	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: ch.uid, Gid: d.GID}, Pid: ch.process}
+	a := aliasNode{Alias: r.Alias, target: aliasTarget{dir: d.ino(), name: r.Name, uid: ch.uid}}
+	a.FeedID = ch.feed.ID()
+	a.Tag = r.Tag
+	var flags uint32
 	if d.IsWritable && r.Alias.Mode.Writes() {
-		b.in.Flags = syscall.O_RDWR
+		flags = syscall.O_RDWR
 	}
-	return b.start(&lockd.Call{PID: ch.process, UID: ch.uid, GID: d.GID, Groups: d.Groups, Park: sender.ParkOnce})
+	c := &lockd.Call{PID: ch.process, UID: ch.uid, GID: d.GID, Groups: d.Groups, Park: sender.ParkOnce}
+	return ch.channels.backgroundOpens.openForChannel(c, a, flags, &ch.opens)
 }
 
 // submit runs or queues a request for an existing lock.
@@ -130,7 +125,7 @@ func (ch *channel) submit(c *lockd.Call, r requestline.Request) syscall.Errno {
 // enqueue adds a request to its lock's queue. A user at the memory limit can still renew and release
 // a lock. The caller must hold mu.
 func (ch *channel) enqueue(l *channelLock, r requestline.Request) syscall.Errno {
-	ledger := ch.fs.host.Memory()
+	ledger := ch.channels.host.Memory()
 	isExempt := r.Verb == requestline.Release || (len(l.queue) == 0 && len(r.Data) == 0)
 	if !isExempt && ledger.Check(ch.uid, queuedSize(r)) != nil {
 		return syscall.ENOMEM
@@ -158,7 +153,7 @@ func (ch *channel) endTurn(l *channelLock) {
 		ch.readyLocks = append(ch.readyLocks, l)
 		needsWorker := ch.countNewWorker()
 		ch.mu.Unlock()
-		if needsWorker && ch.fs.channels.work.Enter(nil) {
+		if needsWorker && ch.channels.work.Enter(nil) {
 			go ch.work()
 		}
 	}
@@ -166,7 +161,7 @@ func (ch *channel) endTurn(l *channelLock) {
 
 // countNewWorker reports whether there is room for another worker. The caller must hold mu.
 func (ch *channel) countNewWorker() bool {
-	ledger := ch.fs.host.Memory()
+	ledger := ch.channels.host.Memory()
 	if ch.workerCount == maxChannelWorkers || (ch.workerCount > 0 && ledger.Check(ch.uid, workerBytes) != nil) {
 		return false
 	}
@@ -177,7 +172,7 @@ func (ch *channel) countNewWorker() bool {
 
 // work runs the requests of the ready locks until there are none.
 func (ch *channel) work() {
-	defer ch.fs.channels.work.Leave()
+	defer ch.channels.work.Leave()
 	for l := ch.takeReadyLock(); l != nil; l = ch.takeReadyLock() {
 		for {
 			r, ok := ch.takeRequest(l)
@@ -185,7 +180,7 @@ func (ch *channel) work() {
 				break
 			}
 			ch.run(&lockd.Call{PID: ch.process, UID: ch.uid, GID: l.gid}, l, r)
-			ch.fs.host.Memory().Add(ch.uid, -queuedSize(r))
+			ch.channels.host.Memory().Add(ch.uid, -queuedSize(r))
 		}
 	}
 }
@@ -197,7 +192,7 @@ func (ch *channel) takeReadyLock() *channelLock {
 	if len(ch.readyLocks) == 0 {
 		ch.readyLocks = nil
 		ch.workerCount--
-		ch.fs.host.Memory().Add(ch.uid, -workerBytes)
+		ch.channels.host.Memory().Add(ch.uid, -workerBytes)
 		return nil
 	}
 	l := ch.readyLocks[0]
@@ -241,7 +236,7 @@ func (ch *channel) abandonLocks() (fileIDs []uint64) {
 // mu.
 func (ch *channel) abandonLock(l *channelLock) (fileID uint64) {
 	for _, r := range l.queue {
-		ch.fs.host.Memory().Add(ch.uid, -queuedSize(r))
+		ch.channels.host.Memory().Add(ch.uid, -queuedSize(r))
 	}
 	l.queue = nil
 	return l.fileID

@@ -61,12 +61,12 @@ func fillChannelAttr(attr *fuse.Attr, a aliasNode) {
 }
 
 // openRequests handles the OPEN of a file in a channel's directory.
-func (f *FS) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	c := f.channelCall(&in.InHeader)
-	ch, errno := f.findOrStartChannel(c, a.FeedID)
+func (t *channels) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	c := t.channelCall(&in.InHeader)
+	ch, errno := t.findOrStart(c, a.FeedID)
 	if errno == syscall.ENXIO && a.target.name != requestsName {
 		// As with a descriptor, a process that has changed its user can still use its locks.
-		ch = f.channels.findOfSender(a.FeedID, c.PID)
+		ch = t.findOfSender(a.FeedID, c.PID)
 		if ch != nil {
 			errno = 0
 		}
@@ -80,7 +80,7 @@ func (f *FS) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.
 			return fuse.EAGAIN
 		}
 		// Add the descriptor first, because the OPEN must not fail once the request was made.
-		st := f.addUnflushedFile(in, newGeneratedFile(&f.freshness, &virtualfile.Text{}), out)
+		st := t.addUnflushedFile(in, newGeneratedFile(t.freshness, &virtualfile.Text{}), out)
 		if st == fuse.OK {
 			ch.handleLine(c, requestline.Line{Text: []byte(a.target.name)})
 		}
@@ -91,30 +91,30 @@ func (f *FS) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.
 	if access > syscall.O_RDWR { // even a read-only mount lets this through
 		return fuse.EINVAL
 	}
-	isWritable := access != syscall.O_RDONLY && !f.options.Restrictions.ReadOnly
+	isWritable := access != syscall.O_RDONLY && !t.options.Restrictions.ReadOnly
 	if errno := ch.attach(c, a, isWritable); errno != 0 {
 		return fuse.Status(errno)
 	}
 	ch.countDescriptor(1)
 	// A stream has no offset, which would otherwise grow past RLIMIT_FSIZE.
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_STREAM
-	return f.addFile(in, f.newRequestFile(ch, in.Uid), out)
+	return t.addFile(in, t.newRequestFile(ch, in.Uid), out)
 }
 
-// findOrStartChannel returns the channel of a feed. A new one belongs to the calling process.
-func (f *FS) findOrStartChannel(c *lockd.Call, feedID uint64) (*channel, syscall.Errno) {
-	file := f.findFeed(c.UID, feedID)
+// findOrStart returns the channel of a feed. A new one belongs to the calling process.
+func (t *channels) findOrStart(c *lockd.Call, feedID uint64) (*channel, syscall.Errno) {
+	file := t.findFeed(c.UID, feedID)
 	if file == nil || file.IsEnded() {
 		return nil, syscall.ENXIO
 	}
-	if ch := f.channels.find(file); ch != nil {
+	if ch := t.find(file); ch != nil {
 		return ch, ch.checkSender(c.PID)
 	}
 
-	if err := f.host.Memory().Check(c.UID, channelBytes); err != nil {
+	if err := t.host.Memory().Check(c.UID, channelBytes); err != nil {
 		return nil, errno(err, lockCall)
 	}
-	ch := f.channels.add(f.newChannel(file, c.UID, process.Tgid(c.PID)))
+	ch := t.add(t.newChannel(file, c.UID, process.Tgid(c.PID)))
 	ch.startWatching()
 	return ch, 0
 }

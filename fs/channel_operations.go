@@ -15,21 +15,21 @@ import (
 // run carries out a request for one of the channel's locks, and answers it. The caller must have the
 // lock's turn.
 func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
-	h := ch.fs.handles.getHandle(l.fileID)
+	h := ch.channels.handles.getHandle(l.fileID)
 	var errno syscall.Errno
 	switch {
 	case h == nil:
 		errno = syscall.ENXIO
 	case r.Verb == requestline.Release:
 		ch.release(c, l, h, r)
-	case h.isPlaceholder(), !h.fs.notices.hasJoinedFeed(h):
-		errno = h.fs.notices.notGrantedErrno(h)
+	case h.isPlaceholder(), !ch.channels.notices.hasJoinedFeed(h):
+		errno = ch.channels.notices.notGrantedErrno(h)
 	case r.Verb == requestline.Convert && h.lock.Mode() == queue.None && !h.isLost(0):
-		errno = h.fs.notices.notGrantedErrno(h)
+		errno = ch.channels.notices.notGrantedErrno(h)
 	case r.Verb == requestline.Convert:
-		errno = h.fs.locks.changeByAlias(c, h, aliasNode{Alias: r.Alias})
+		errno = ch.channels.locks.changeByAlias(c, h, aliasNode{Alias: r.Alias})
 	case r.Verb == requestline.Cancel:
-		errno = h.fs.locks.changeByAlias(c, h, aliasNode{Alias: alias.Alias{Kind: alias.Cancel}})
+		errno = ch.channels.locks.changeByAlias(c, h, aliasNode{Alias: alias.Alias{Kind: alias.Cancel}})
 	case r.Verb == requestline.Get:
 		errno = ch.getValue(c, h, r)
 	case !l.isWritable:
@@ -40,7 +40,7 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 
 	if errno != 0 {
 		if h != nil {
-			h.fs.notices.reportLossFirst(c, h)
+			ch.channels.notices.reportLossFirst(c, h)
 		}
 		ch.answerFailure(r, errno)
 	}
@@ -83,12 +83,11 @@ func (ln *lockNotices) sendsValueWithGrant(h *handle, mode queue.Mode) bool {
 
 // needsLinearizableRead is false for a lock that keeps writers out, whose value is the latest anyway.
 func (h *handle) needsLinearizableRead() bool {
-	return h.fs.options.Linearizable && !h.lock.Mode().Covers(queue.PR)
+	return h.parts.options.Linearizable && !h.lock.Mode().Covers(queue.PR)
 }
 
 // getValue answers with the value, or only with its validity if the mode is NL.
 func (ch *channel) getValue(c *lockd.Call, h *handle, r requestline.Request) syscall.Errno {
-	f := ch.fs
 	isReadable := h.lock.Mode() != queue.NL
 	check := func() syscall.Errno {
 		if errno := h.checkRead(0); errno != syscall.EACCES || isReadable {
@@ -99,9 +98,9 @@ func (ch *channel) getValue(c *lockd.Call, h *handle, r requestline.Request) sys
 	if errno := check(); errno != 0 {
 		return errno
 	}
-	f.awaitPendingMark(c, h.ino)
+	ch.channels.awaitPendingMark(c, h.ino)
 	if h.needsLinearizableRead() {
-		if err := f.host.AwaitLinearizable(c); err != nil {
+		if err := ch.channels.host.AwaitLinearizable(c); err != nil {
 			return errno(err, treeCall)
 		}
 	}
@@ -114,7 +113,7 @@ func (ch *channel) getValue(c *lockd.Call, h *handle, r requestline.Request) sys
 		return syscall.ESTALE
 	}
 	if isReadable && len(n.Value) > 0 {
-		if err := f.host.Memory().Check(ch.uid, len(n.Value)); err != nil {
+		if err := ch.channels.host.Memory().Check(ch.uid, len(n.Value)); err != nil {
 			return errno(err, treeCall)
 		}
 		ch.feed.Answer(feed.Answer{Head: fmt.Sprintf("value tag=%d id=%d data=", r.Tag, r.ID), Tail: n.Value})
@@ -139,10 +138,10 @@ func (ch *channel) setValue(c *lockd.Call, l *channelLock, h *handle, r requestl
 		defer ch.mu.Unlock()
 		l.hasFailedSet = errno != 0
 	}()
-	if limit := h.fs.writer.writeLimit(h); len(r.Data) > limit.Size {
+	if limit := ch.channels.writer.writeLimit(h); len(r.Data) > limit.Size {
 		return limit.Errno
 	}
-	if errno := h.fs.writer.replaceValue(c, h, r.Data); errno != 0 {
+	if errno := ch.channels.writer.replaceValue(c, h, r.Data); errno != 0 {
 		return errno
 	}
 	n := h.currentNode()
@@ -173,13 +172,13 @@ func (ch *channel) release(c *lockd.Call, l *channelLock, h *handle, r requestli
 	r.MarksValue = r.MarksValue || l.hasFailedSet
 	ch.mu.Unlock()
 	if r.MarksValue && h.lock.Mode().Writes() {
-		h.fs.writer.setInvalidatesAtClose(h, true)
-		h.fs.writer.invalidateUnlessPersistent(c, h)
+		ch.channels.writer.setInvalidatesAtClose(h, true)
+		ch.channels.writer.invalidateUnlessPersistent(c, h)
 	}
 	answer := feed.Answer{Head: fmt.Sprintf("released tag=%d errno=0", r.Tag)}
 	if h.isLost(0) {
 		head := fmt.Sprintf("released tag=%d errno=%d reason=", r.Tag, syscall.EIO)
-		answer = feed.Answer{Head: head, Tail: []byte(h.fs.notices.awaitLossReason(c, h)), IsTailOptional: true}
+		answer = feed.Answer{Head: head, Tail: []byte(ch.channels.notices.awaitLossReason(c, h)), IsTailOptional: true}
 	}
 	ch.feed.AnswerAfter(func() { ch.closeHandles(r.MarksValue, l.fileID) }, answer)
 }
@@ -191,8 +190,8 @@ func (ch *channel) closeHandles(marksValues bool, fileIDs ...uint64) {
 	// Choose the marks first, because one close can grant another of the requests.
 	handles := make([]*handle, 0, len(fileIDs))
 	for _, id := range fileIDs {
-		if h := ch.fs.removeHandle(id); h != nil {
-			h.fs.writer.setInvalidatesAtClose(h, marksValues && h.lock.Mode().Writes())
+		if h := ch.channels.backgroundOpens.removeHandle(id); h != nil {
+			ch.channels.writer.setInvalidatesAtClose(h, marksValues && h.lock.Mode().Writes())
 			handles = append(handles, h)
 		}
 	}

@@ -17,22 +17,22 @@ import (
 // A requestFile is an open descriptor for a channel's requests.
 type requestFile struct {
 	writeOnlyFile
-	fs      *FS
-	channel *channel // nil if it had ended before the last reload
+	channels *channels
+	channel  *channel // nil if it had ended before the last reload
 
 	mu     sync.Mutex // the kernel sends one WRITE at a time, so nobody waits for it
 	lines  requestline.Splitter
 	charge memory.Charge // for lines
 }
 
-func (f *FS) newRequestFile(ch *channel, uid uint32) *requestFile {
-	return &requestFile{writeOnlyFile: writeOnlyFile{&f.freshness}, fs: f, channel: ch, charge: memory.Charge{UID: uid}}
+func (t *channels) newRequestFile(ch *channel, uid uint32) *requestFile {
+	return &requestFile{writeOnlyFile: writeOnlyFile{t.freshness}, channels: t, channel: ch, charge: memory.Charge{UID: uid}}
 }
 
 // write makes the requests in data, and returns how many bytes it has consumed. Like a write to a
 // non-blocking pipe, it stops early if the program has too many unread answers.
 func (r *requestFile) write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	c := r.fs.channelCall(&in.InHeader)
+	c := r.channels.channelCall(&in.InHeader)
 	ch := r.channel
 	if errno := ch.checkSender(c.PID); errno != 0 {
 		return 0, fuse.Status(errno)
@@ -56,27 +56,27 @@ func (r *requestFile) takeLine(data []byte) (_ requestline.Line, rest []byte, is
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	line, rest, isComplete := r.lines.Next(data, r.admitLine)
-	r.fs.host.Memory().Set(&r.charge, cap(r.lines.Start))
+	r.channels.host.Memory().Set(&r.charge, cap(r.lines.Start))
 	return line, rest, isComplete
 }
 
 // admitLine decides whether an unfinished line may grow. The caller must hold mu.
 func (r *requestFile) admitLine(size int) syscall.Errno {
 	const escapedSize, otherFieldsSize = len(`\000`), 2048
-	if size > escapedSize*int(r.fs.host.View().Limits().ValueLen)+otherFieldsSize {
+	if size > escapedSize*int(r.channels.host.View().Limits().ValueLen)+otherFieldsSize {
 		return syscall.EFBIG
 	}
-	return errno(r.fs.host.Memory().TrySet(&r.charge, size), treeCall)
+	return errno(r.channels.host.Memory().TrySet(&r.charge, size), treeCall)
 }
 
 func (r *requestFile) flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
-	r.channel.noteClose(r.fs.call(&in.InHeader, cancel))
+	r.channel.noteClose(r.channels.call(&in.InHeader, cancel))
 	return fuse.OK
 }
 
 // release drops an unfinished line.
 func (r *requestFile) release(uint64) {
-	r.fs.host.Memory().Set(&r.charge, 0)
+	r.channels.host.Memory().Set(&r.charge, 0)
 	r.channel.countDescriptor(-1)
 }
 

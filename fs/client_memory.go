@@ -19,7 +19,6 @@ import (
 // handleWork struct and the handle's entries in the handle table and the table of open nodes.
 const fileBytes = 512
 
-
 // size returns the number of bytes that the listing's entries use.
 func (l *fixedListing) size() (bytes int) {
 	for i := range l.entries {
@@ -34,12 +33,12 @@ func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/
 // hasReservedMemory reports whether an OPEN may skip the check of its user's memory limit. That is
 // the case if the previous daemon had already accepted the request. It is also the case if the user
 // has just created the file, because the MKNOD has already checked the limit.
-func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
-	if f.kernel.HasReservedMemory(in.Unique) {
+func (fo *fileOpener) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
+	if fo.kernel.HasReservedMemory(in.Unique) {
 		return true
 	}
-	n := f.node(ino)
-	return n != nil && n.UID == in.Uid && f.emptyFiles.isJustCreated(ino)
+	n := fo.node(ino)
+	return n != nil && n.UID == in.Uid && fo.emptyFiles.isJustCreated(ino)
 }
 
 // checkWriteMayWait must be called before a buffered write blocks, because a blocked write ties up
@@ -83,11 +82,11 @@ func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
 	if h.work != nil {
-		h.fs.writer.freeBuffers(h)
+		h.parts.writer.freeBuffers(h)
 		h.endVersion()
 	}
 	h.mu.Unlock()
-	h.fs.notices.discard(h)
+	h.parts.notices.discard(h)
 }
 
 // freeBuffers is called when a handle is closed. The caller must hold mu.
@@ -108,7 +107,7 @@ func (m *core) addUnflushedFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOu
 	return m.addFile(in, file, out)
 }
 
-// replyVirtual completes the OPEN of a file with the given contents.
-func (f *FS) replyVirtual(in *fuse.OpenIn, contents virtualfile.File, out *fuse.OpenOut) fuse.Status {
-	return f.addUnflushedFile(in, newGeneratedFile(&f.freshness, contents), out)
+// reply completes the OPEN of a file with the given contents.
+func (gf *generatedFiles) reply(in *fuse.OpenIn, contents virtualfile.File, out *fuse.OpenOut) fuse.Status {
+	return gf.addUnflushedFile(in, newGeneratedFile(gf.freshness, contents), out)
 }

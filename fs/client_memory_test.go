@@ -22,13 +22,13 @@ func TestNoticesDoNotUseRootsMemoryReserve(t *testing.T) {
 	full := int(ledger.Limit().Total - ledger.Limit().Reserve())
 	ledger.Add(8, full)
 	for _, path := range []string{"/short", strings.Repeat("/long", 1000)} {
-		h := &handle{fs: r.lock, lock: lockd.Lock{OpenerUID: 7}}
+		h := &handle{parts: &r.lock.handleParts, lock: lockd.Lock{OpenerUID: 7}}
 		h.Notice(notice.Notice{Kind: notice.Value, Path: path})
 		h.Notice(notice.Notice{Kind: notice.Lost, Path: path, Reason: "revoked by root on another host"})
 		if more := ledger.Total() - full; more != 0 {
 			t.Errorf("with a path of %d bytes, %d bytes of the reserve are used", len(path), more)
 		}
-		if n, _ := h.fs.notices.take(h); n.Kind != notice.Lost || n.dropped != 1 || (path == "/short" && n.Path != path) {
+		if n, _ := h.parts.notices.take(h); n.Kind != notice.Lost || n.dropped != 1 || (path == "/short" && n.Path != path) {
 			t.Errorf("got notice %+v, want the Lost notice with one dropped before it", n)
 		}
 	}
@@ -77,7 +77,7 @@ func TestListingOverMemoryLimitStillFailsAfterReload(t *testing.T) {
 	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
 	r.wantStatus("the first part", list(out.Fh, 0), fuse.OK)
 	x := r.lock.handles.get(out.Fh).(*dirHandle).export(nil).Dir
-	next := r.lock.handles.add(r.lock.importDir(x, 7), 7)
+	next := r.lock.handles.add(r.lock.directories.importDir(x, 7), 7)
 	r.wantStatus("the rest", list(next, firstEntry), fuse.Status(syscall.ENOMEM))
 	r.wantStatus("a new listing", list(next, 0), fuse.OK)
 	r.lock.ReleaseDir(&fuse.ReleaseIn{Fh: next})
@@ -88,12 +88,12 @@ func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
 	r.makeFile(r.lock, "f")
 	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
 	for _, view := range []*state.View{r.host.View(), nil} { // measuring the nil view would panic
-		if r.lock.chargeListing(&memory.Charge{UID: 7}, view, rootIno) == nil {
+		if r.lock.directories.chargeListing(&memory.Charge{UID: 7}, view, rootIno) == nil {
 			t.Error("chargeListing succeeded for a user who is over the memory limit")
 		}
-		r.lock.listingCopies.resetAt += time.Hour
+		r.lock.directories.listingCopies.resetAt += time.Hour
 	}
-	if err := r.lock.chargeListing(&memory.Charge{UID: 8}, r.host.View(), rootIno); err != nil {
+	if err := r.lock.directories.chargeListing(&memory.Charge{UID: 8}, r.host.View(), rootIno); err != nil {
 		t.Errorf("chargeListing for another user: %v, want success", err)
 	}
 }
@@ -114,5 +114,5 @@ func TestMemoryLimitAllowsPageReadsButNotWaitingWrites(t *testing.T) {
 	h, cancel := r.lock.handles.get(fh).(*handle), make(chan struct{})
 	close(cancel)
 	h.work.commitDoneCh = make(chan struct{})
-	r.wantStatus("a write during a commit", h.fs.writer.lockToWrite(h, &fuse.InHeader{}, cancel, writebuffer.Writer{}), refused)
+	r.wantStatus("a write during a commit", h.parts.writer.lockToWrite(h, &fuse.InHeader{}, cancel, writebuffer.Writer{}), refused)
 }

@@ -58,20 +58,20 @@ func (rs *nameResolver) lookupControl(h *fuse.InHeader, name string, out *fuse.E
 }
 
 // openControlFile handles the OPEN of a file below .lockfs.
-func (f *FS) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	file, errno := f.control.Open(f.call(&in.InHeader, cancel), in.NodeId, in.Flags)
+func (gf *generatedFiles) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	file, errno := gf.control.Open(gf.call(&in.InHeader, cancel), in.NodeId, in.Flags)
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	return f.replyVirtual(in, file, out)
+	return gf.reply(in, file, out)
 }
 
 // openControlDir handles the OPENDIR of .lockfs or of a directory below it.
-func (f *FS) openControlDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if err := f.control.CheckListing(in.NodeId); err != nil {
+func (ds *directories) openControlDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if err := ds.control.CheckListing(in.NodeId); err != nil {
 		return status(err, treeCall)
 	}
-	return f.control.List(f.call(&in.InHeader, cancel), in.NodeId, func(entries []fuse.DirEntry) fuse.Status {
-		return f.addFile(in, &fixedListing{entries}, out)
+	return ds.control.List(ds.call(&in.InHeader, cancel), in.NodeId, func(entries []fuse.DirEntry) fuse.Status {
+		return ds.addFile(in, &fixedListing{entries}, out)
 	})
 }

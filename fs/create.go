@@ -91,7 +91,7 @@ func (at *attributes) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
 // openCreatingAlias handles the OPEN of an alias with the create option. If the file is deleted
 // before the lock is granted, it starts over. This is not a busy loop, because each deletion means
 // that another process has held and released the lock. A try-lock eventually reports that as busy.
-func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+func (fo *fileOpener) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	start := time.Now()
 	isTryLock := a.Wait < 0 || in.Flags&syscall.O_NONBLOCK != 0
 	var staleIno uint64
@@ -99,7 +99,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		o := a.openRequest()
 		isBlocking := !isTryLock && a.Flags&ioc.Async == 0
 		timeout := creationTimeout(remainingWait(a.Wait, start), isBlocking)
-		ino, isNew, errno := f.creator.findOrCreate(f.call(&in.InHeader, cancel), in, a, timeout)
+		ino, isNew, errno := fo.creator.findOrCreate(fo.call(&in.InHeader, cancel), in, a, timeout)
 		switch {
 		case errno != 0:
 			return fuse.Status(errno)
@@ -110,18 +110,18 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		}
 
 		o.ino, o.wait = ino, remainingWait(a.Wait, start)
-		st := f.openFile(cancel, in, o, out)
+		st := fo.openFile(cancel, in, o, out)
 		if st != fuse.Status(syscall.ESTALE) {
 			if st != fuse.OK && isNew {
-				f.ephemeral.deleteIfUnlocked(ino)
+				fo.ephemeral.deleteIfUnlocked(ino)
 			}
 			return st
 		}
 
-		f.staleCalls.RemoveAndRelease(in.Pid) // we retry here, so the kernel won't
+		fo.staleCalls.RemoveAndRelease(in.Pid) // we retry here, so the kernel won't
 		staleIno = ino
 		if isTryLock && attempt == maxTryLockAttempts {
-			return fuse.Status(f.rules.busyErrno)
+			return fuse.Status(fo.rules.busyErrno)
 		}
 	}
 }
@@ -244,26 +244,25 @@ func (ef *ephemeralFiles) deleteIfUnlocked(ino uint64) {
 // bindAlias points an alias's inode at the file that h has just opened through it. The former
 // parameter is the alias's file at the start of the OPEN, or 0 if it had none. bindAlias does
 // nothing if that file is unchanged, or if h was not opened through an alias.
-func (h *handle) bindAlias(former uint64) {
-	f := h.fs
+func (fo *fileOpener) bindAlias(h *handle, former uint64) {
 	id := h.nodeID()
 	if !nodeid.IsAlias(id) || h.isOfChannel() {
 		return
 	}
-	file := f.fileOf(h.ino)
+	file := fo.fileOf(h.ino)
 	if file == former {
 		return
 	}
-	if a, ok := f.aliases.Get(id); ok {
+	if a, ok := fo.aliases.Get(id); ok {
 		a.node = file
-		f.aliases.Replace(id, a)
+		fo.aliases.Replace(id, a)
 	}
 	// From here on, commits to the file invalidate the alias too. Earlier commits did not, so the
 	// size that the kernel has cached for the alias may be wrong.
 	n := h.currentNode()
 	hasValue := n != nil && len(n.Value) > 0
 	if former != 0 || hasValue {
-		h.fs.sizes.refreshSize(h)
+		fo.sizes.refreshSize(h)
 	}
 }
 

@@ -26,8 +26,8 @@ func hasOutputFlags(flags int) bool {
 }
 
 // isOutputOpen reports whether a plain OPEN is output. Its flags lack O_EXCL, which only MKNOD finds.
-func (f *FS) isOutputOpen(in *fuse.OpenIn) bool {
-	return hasOutputFlags(int(in.Flags)) || f.scratchFiles.hasCreation(in.NodeId, in.Pid)
+func (fo *fileOpener) isOutputOpen(in *fuse.OpenIn) bool {
+	return hasOutputFlags(int(in.Flags)) || fo.scratchFiles.hasCreation(in.NodeId, in.Pid)
 }
 
 func (o openRequest) purpose() lockd.Purpose {

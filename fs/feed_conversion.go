@@ -35,19 +35,19 @@ func (c *feedConversion) noteNotice(n *notice.Notice) (isOutcome bool) {
 
 // openConversion handles the OPEN of an alias with the convert= or cancel option. The descriptor
 // that it returns is an empty file.
-func (f *FS) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	h, errno := f.finder.findFeedMember(in.Uid, a.openRequest())
+func (gf *generatedFiles) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	h, errno := gf.finder.findFeedMember(in.Uid, a.openRequest())
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
 
 	// Add the descriptor first, because the OPEN must not fail once the lock has changed.
-	if st := f.replyVirtual(in, &virtualfile.Text{}, out); st != fuse.OK {
+	if st := gf.reply(in, &virtualfile.Text{}, out); st != fuse.OK {
 		return st
 	}
-	errno = f.locks.changeByAlias(c, h, a)
+	errno = gf.locks.changeByAlias(c, h, a)
 	if errno != 0 {
-		f.handles.remove(out.Fh)
+		gf.handles.remove(out.Fh)
 	}
 	return fuse.Status(errno)
 }

@@ -8,8 +8,8 @@ import (
 
 // A feedFile is an open name@events,feed=ID; see package feed. Closing it ends its channel, if any.
 type feedFile struct {
-	fs   *FS
-	feed *feed.Feed
+	channels *channels
+	feed     *feed.Feed
 }
 
 // read reports outcomes. A new holder must not find stale data in the kernel's caches, so a grant waits
@@ -18,9 +18,9 @@ func (ff *feedFile) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (i
 	if isPageRead(in) { // see generatedFile.read
 		return 0, fuse.EINVAL
 	}
-	n, errno := ff.feed.Read(ff.fs.call(&in.InHeader, cancel), 0, buf)
+	n, errno := ff.feed.Read(ff.channels.call(&in.InHeader, cancel), 0, buf)
 	if feed.HasSuccess(buf[:n]) {
-		ff.fs.freshness.awaitKernel(&in.InHeader, cancel)
+		ff.channels.freshness.awaitKernel(&in.InHeader, cancel)
 	}
 	return n, fuse.Status(errno)
 }
@@ -30,10 +30,10 @@ func (ff *feedFile) poll(kh uint64, flags uint32) uint32 { return ff.feed.Poll(k
 func (ff *feedFile) fixedBytes() int { return fileBytes + ff.feed.FixedBytes() }
 
 func (ff *feedFile) release(uint64) {
-	ff.fs.channels.find(ff.feed).end()
+	ff.channels.find(ff.feed).end()
 	ff.feed.Release()
 }
 
 func (ff *feedFile) export(map[uint32]int) FileHandover {
-	return FileHandover{Feed: ff.fs.exportFeed(ff.feed)}
+	return FileHandover{Feed: ff.channels.exportFeed(ff.feed)}
 }

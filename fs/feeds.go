@@ -15,40 +15,40 @@ import (
 // This file connects handles to feeds; see package feed.
 
 // openFeed handles the OPEN of name@events,feed=ID.
-func (f *FS) openFeed(in *fuse.OpenIn, id uint64, out *fuse.OpenOut) fuse.Status {
-	file, errno := f.feeds.Open(feed.Key{UID: in.Uid, ID: id})
+func (t *channels) openFeed(in *fuse.OpenIn, id uint64, out *fuse.OpenOut) fuse.Status {
+	file, errno := t.feeds.Open(feed.Key{UID: in.Uid, ID: id})
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	return f.addUnflushedFile(in, &feedFile{f, file}, out)
+	return t.addUnflushedFile(in, &feedFile{t, file}, out)
 }
 
 // openStreamWithFeed handles the OPEN of name@events,feed=ID,tag=N.
-func (f *FS) openStreamWithFeed(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	file := f.findFeed(in.Uid, a.FeedID)
+func (gf *generatedFiles) openStreamWithFeed(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	file := gf.findFeed(in.Uid, a.FeedID)
 	if file == nil {
 		return fuse.Status(syscall.ENXIO)
 	}
-	stream := f.noticeSource.Subscribe(c, nodeid.Resource(a.node), in.Flags|syscall.O_NONBLOCK)
+	stream := gf.noticeSource.Subscribe(c, nodeid.Resource(a.node), in.Flags|syscall.O_NONBLOCK)
 	stream.JoinFeed(file, a.Tag)
-	return f.replyVirtual(in, stream, out)
+	return gf.reply(in, stream, out)
 }
 
 // openFollowStream handles the OPEN of dir/.lock@nl,follow=SUBJECT, which may name a feed.
-func (f *FS) openFollowStream(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	file := f.findFeed(in.Uid, a.FeedID)
+func (gf *generatedFiles) openFollowStream(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	file := gf.findFeed(in.Uid, a.FeedID)
 	if a.FeedID != 0 && file == nil {
 		return fuse.Status(syscall.ENXIO)
 	}
 	r := follow.Request{Following: a.Follow, Dir: nodeid.Resource(a.node), IsBlocking: in.Flags&syscall.O_NONBLOCK == 0 && file == nil}
-	stream, errno := f.followers.Open(c, r, f.permissions.VisibilityOf(c).User)
+	stream, errno := gf.followers.Open(c, r, gf.permissions.VisibilityOf(c).User)
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
 	if file != nil {
 		stream.JoinFeed(file, a.Tag)
 	}
-	return f.replyVirtual(in, stream, out)
+	return gf.reply(in, stream, out)
 }
 
 // requestWithFeed requests a lock whose outcome is reported by a feed. Not even a try-lock waits for
@@ -104,7 +104,7 @@ func (ln *lockNotices) rejoinFeed(h *handle, x *HandleHandover) {
 }
 
 // FeedStatus implements [feed.Request].
-func (h *handle) FeedStatus() feed.Status { return h.fs.notices.feedStatus(h) }
+func (h *handle) FeedStatus() feed.Status { return h.parts.notices.feedStatus(h) }
 
 // feedStatus returns what the handle's feed reports about its lock.
 func (ln *lockNotices) feedStatus(h *handle) feed.Status {

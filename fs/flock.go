@@ -12,14 +12,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-
-
-
-
-
-
-
-
 // flockModes maps each flock(2) operation to two lock modes. Normally, flock(2) takes a lock in the
 // first mode. If the descriptor already has a lock from OPEN or an ioctl, flock(2) instead converts
 // that lock to the second mode.

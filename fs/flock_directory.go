@@ -35,10 +35,10 @@ func (m *core) newFlockBlocker() *dirflock.Blocker {
 // unless the open is exempt. It must return before the reply, since that call can follow immediately.
 func (d *dirHandle) blockFlock(in *fuse.OpenIn) fuse.Status {
 	isListing := in.Flags&listingFlags == listingFlags
-	if d.fs.flockBlocker == nil || isListing || d.fs.opensLockspace(in) {
+	if d.dirs.flockBlocker == nil || isListing || d.dirs.opensLockspace(in) {
 		return fuse.OK
 	}
-	if err := d.fs.flockBlocker.Block(d.ino, func() { d.fs.park(&in.InHeader) }); err != nil {
+	if err := d.dirs.flockBlocker.Block(d.ino, func() { d.dirs.park(&in.InHeader) }); err != nil {
 		return fuse.Status(syscall.ENOTCONN)
 	}
 	d.blocksFlock = true
@@ -47,11 +47,11 @@ func (d *dirHandle) blockFlock(in *fuse.OpenIn) fuse.Status {
 
 // opensLockspace reports whether a thread opens a directory as libdlm does: with O_DIRECTORY, and
 // after it has taken an NL lock on it. libdlm wants a flock(2) that is local to the host.
-func (f *FS) opensLockspace(in *fuse.OpenIn) bool {
+func (ds *directories) opensLockspace(in *fuse.OpenIn) bool {
 	if in.Flags&syscall.O_DIRECTORY == 0 {
 		return false
 	}
-	return slices.ContainsFunc(f.handles.ofResource(in.NodeId), func(h *handle) bool {
+	return slices.ContainsFunc(ds.handles.ofResource(in.NodeId), func(h *handle) bool {
 		return h.lock.Opener == in.Pid && h.lock.Mode() == queue.NL
 	})
 }
@@ -61,7 +61,7 @@ var flockCommandWarnings = rate.Sometimes{Interval: time.Second}
 // refuseFlockCommand returns EISDIR if an OPENDIR comes from flock(1). Safety does not depend on
 // this, but `flock -n DIR job` would otherwise skip its job every time, without a message. Only the
 // name gives the command away, because grep(1) passes the same flags.
-func (f *FS) refuseFlockCommand(in *fuse.OpenIn) fuse.Status {
+func (ds *directories) refuseFlockCommand(in *fuse.OpenIn) fuse.Status {
 	const flagsOfOtherPrograms = syscall.O_DIRECTORY | syscall.O_NONBLOCK | syscall.O_NOFOLLOW
 	if in.Flags&flagsOfOtherPrograms != 0 || in.Pid == 0 || process.Comm(in.Pid) != "flock" {
 		return fuse.OK
@@ -70,14 +70,14 @@ func (f *FS) refuseFlockCommand(in *fuse.OpenIn) fuse.Status {
 	flockCommandWarnings.Do(func() {
 		ino := in.NodeId
 		if nodeid.IsControl(ino) {
-			ino, _ = f.control.Resource(ino)
+			ino, _ = ds.control.Resource(ino)
 		}
-		dir := f.host.View().Path(ino)
+		dir := ds.host.View().Path(ino)
 		file := path.Join(dir, lockName)
-		if !f.rules.hasLockFiles {
+		if !ds.rules.hasLockFiles {
 			file = path.Join("/", controlName, "tree", file)
 		}
-		f.log.Warn("refused to open a directory for flock(1), because flock(2) on it would not exclude other hosts; use its lock file",
+		ds.log.Warn("refused to open a directory for flock(1), because flock(2) on it would not exclude other hosts; use its lock file",
 			"directory", dir, "file", file)
 	})
 	return fuse.Status(syscall.EISDIR)

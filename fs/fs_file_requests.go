@@ -131,7 +131,7 @@ func (f *FS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if h := f.handles.getHandle(in.Fh); h != nil {
 		h.noteIoctl(in, payload)
-		if errno, isDone := f.placeholderIoctl(h, in, reply); isDone {
+		if errno, isDone := f.backgroundOpens.placeholderIoctl(h, in, reply); isDone {
 			return fuse.Status(errno)
 		}
 	}
@@ -153,7 +153,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 			return fuse.Status(errno)
 		}
 	}
-	return f.serveIoctl(c, h, in, payload, out, reply)
+	return f.ioctls.serve(c, h, in, payload, out, reply)
 }
 
 // ReadDir lists a directory. It omits the virtual names: .lockfs, aliases and .lock. A real file

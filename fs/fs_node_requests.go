@@ -133,7 +133,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		out.OpenFlags = fuse.FOPEN_KEEP_CACHE
 		return fuse.OK
 	}
-	return f.openDir(cancel, in, out)
+	return f.directories.open(cancel, in, out)
 }
 
 func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {

@@ -8,7 +8,10 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/lockfs/lockfs/fs/internal/follow"
+	"github.com/lockfs/lockfs/fs/internal/member"
 	"github.com/lockfs/lockfs/fs/internal/pages"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
 // connectParts initializes the components of a new mount and links them to each other.
@@ -149,5 +152,92 @@ func (f *FS) connectParts() {
 		attributes: &f.attributes,
 		control:    f.control,
 		freshness:  &f.freshness,
+	}
+	f.handleParts = handleParts{
+		core:            f.core,
+		backgroundOpens: &f.backgroundOpens,
+		emptyFiles:      &f.emptyFiles,
+		ephemeral:       &f.ephemeral,
+		fence:           &f.fence,
+		freshness:       &f.freshness,
+		locks:           &f.locks,
+		mappings:        &f.mappings,
+		notices:         &f.notices,
+		rangeLocks:      &f.rangeLocks,
+		rangeOwners:     &f.rangeOwners,
+		reader:          &f.reader,
+		scratchFiles:    &f.scratchFiles,
+		sizes:           &f.sizes,
+		unlinked:        &f.unlinked,
+		unreadFiles:     &f.unreadFiles,
+		writer:          &f.writer,
+	}
+	f.opener = fileOpener{
+		core:         f.core,
+		creator:      &f.creator,
+		emptyFiles:   &f.emptyFiles,
+		ephemeral:    &f.ephemeral,
+		finder:       &f.finder,
+		freshness:    &f.freshness,
+		handleParts:  &f.handleParts,
+		locks:        &f.locks,
+		mappings:     &f.mappings,
+		scratchFiles: &f.scratchFiles,
+		sizes:        &f.sizes,
+		staleCalls:   &f.staleCalls,
+		writer:       &f.writer,
+		xattrs:       &f.xattrs,
+	}
+	f.backgroundOpens = backgroundOpens{
+		core:        f.core,
+		opener:      &f.opener,
+		writer:      &f.writer,
+		creator:     &f.creator,
+		emptyFiles:  &f.emptyFiles,
+		ephemeral:   &f.ephemeral,
+		handleParts: &f.handleParts,
+		notices:     &f.notices,
+	}
+	f.channels = channels{
+		core:            f.core,
+		locks:           &f.locks,
+		notices:         &f.notices,
+		writer:          &f.writer,
+		backgroundOpens: &f.backgroundOpens,
+		freshness:       &f.freshness,
+	}
+	f.generated = generatedFiles{
+		core:      f.core,
+		channels:  &f.channels,
+		control:   f.control,
+		finder:    &f.finder,
+		freshness: &f.freshness,
+		inspector: &f.inspector,
+		locks:     &f.locks,
+
+		noticeSource: virtualfile.NoticeSource{Host: f.host, Permissions: &f.permissions, Waker: kernelNotifier{f.core}},
+		followers:    follow.Source{Host: f.host, Hub: &f.hostMounts.followers, Waker: kernelNotifier{f.core}},
+		members:      member.Source{Host: f.host, Permissions: &f.permissions, Context: f.ctx, CheckCreation: f.nameRules.checkCreation},
+	}
+	f.directories = directories{
+		core:        f.core,
+		control:     f.control,
+		dlmfs:       &f.dlmfs,
+		ephemeral:   &f.ephemeral,
+		freshness:   &f.freshness,
+		handleParts: &f.handleParts,
+		nameRules:   &f.nameRules,
+		staleCalls:  &f.staleCalls,
+	}
+	f.ioctls = ioctls{
+		core:         f.core,
+		freshness:    &f.freshness,
+		inspector:    &f.inspector,
+		locks:        &f.locks,
+		notices:      &f.notices,
+		reader:       &f.reader,
+		scratchFiles: &f.scratchFiles,
+		updater:      &f.updater,
+		writer:       &f.writer,
 	}
 }

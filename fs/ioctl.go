@@ -14,22 +14,36 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// serveIoctl handles an ioctl for h, which is nil if the descriptor has no handle. Like OPEN, it waits
+// ioctls checks each ioctl(2) request, makes it wait as an OPEN would, and passes it to the component
+// that it concerns.
+type ioctls struct {
+	*core
+	freshness    *freshness
+	inspector    *lockInspector
+	locks        *fileLocks
+	notices      *lockNotices
+	reader       *valueReader
+	scratchFiles *scratchFiles
+	updater      *valueUpdater
+	writer       *valueWriter
+}
+
+// serve handles an ioctl for h, which is nil if the descriptor has no handle. Like OPEN, it waits
 // until writes made through already closed descriptors have been committed, and for pending
 // invalidations.
-func (f *FS) serveIoctl(c *lockd.Call, h *handle, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
+func (ic *ioctls) serve(c *lockd.Call, h *handle, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if in.Cmd == ioc.CmdLease { // independent of commits and invalidations
-		return f.dispatchIoctl(nil, in.Cmd, h, payload, reply)
+		return ic.dispatch(nil, in.Cmd, h, payload, reply)
 	}
 
 	// The holder must hear of a loss immediately, so that notice waits for nothing.
 	reportsLoss := func() bool { return in.Cmd == ioc.CmdNotice && h.isLost(0) }
 	if h != nil && !reportsLoss() {
-		if st := f.await(&in.InHeader, c.Cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
+		if st := ic.await(&in.InHeader, c.Cancel, ic.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
 	}
-	if st := f.dispatchIoctl(c, in.Cmd, h, payload, reply); st != fuse.OK {
+	if st := ic.dispatch(c, in.Cmd, h, payload, reply); st != fuse.OK {
 		// A failed update reports which file was at fault, but the kernel copies the reply only if
 		// the error is passed in Result.
 		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize {
@@ -41,7 +55,7 @@ func (f *FS) serveIoctl(c *lockd.Call, h *handle, in *fuse.IoctlIn, payload []by
 	if in.Cmd == ioc.CmdRelease || reportsLoss() {
 		return fuse.OK
 	}
-	f.freshness.awaitKernel(&in.InHeader, c.Cancel)
+	ic.freshness.awaitKernel(&in.InHeader, c.Cancel)
 	if h != nil && needsLock(in.Cmd) && h.isLost(0) { // the lease may have expired during the waits
 		return fuse.EIO
 	}
@@ -57,10 +71,10 @@ func needsLock(cmd uint32) bool {
 	return true
 }
 
-// dispatchIoctl validates the buffer sizes and calls the handler for cmd. The handler decodes
+// dispatch validates the buffer sizes and calls the handler for cmd. The handler decodes
 // payload and encodes its result into reply. h is nil for descriptors that have no handle, such as
 // those of files in .lockfs.
-func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
+func (ic *ioctls) dispatch(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
 	size := ioc.Size(cmd)
 	if size == 0 {
 		return fuse.Status(syscall.ENOTTY)
@@ -72,9 +86,9 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 	reply = reply[:size]
 	switch cmd { // these work on any descriptor of the mount
 	case ioc.CmdCheck:
-		return fuse.Status(f.inspector.ioctlCheck(c, payload, reply))
+		return fuse.Status(ic.inspector.ioctlCheck(c, payload, reply))
 	case ioc.CmdAlone:
-		return fuse.Status(f.ioctlSoleReleaser(c, payload, reply))
+		return fuse.Status(ic.ioctlSoleReleaser(c, payload, reply))
 	}
 	if h == nil {
 		return fuse.Status(syscall.ENOTTY)
@@ -83,11 +97,11 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 		return fuse.EINVAL // a borrower can only write
 	}
 	if needsLock(cmd) && cmd != ioc.CmdLease {
-		if err := f.scratchFiles.of(h).makeOrdinary(c, true); err != nil {
+		if err := ic.scratchFiles.of(h).makeOrdinary(c, true); err != nil {
 			return status(err, lockCall)
 		}
 	}
-	return fuse.Status(f.serveOnHandle(c, h, cmd, payload, reply))
+	return fuse.Status(ic.serveOnHandle(c, h, cmd, payload, reply))
 }
 
 // isHandleIoctl reports whether an ioctl operates on a handle.
@@ -96,38 +110,38 @@ func isHandleIoctl(cmd uint32) bool {
 }
 
 // serveOnHandle passes such an ioctl to the component that it concerns.
-func (f *FS) serveOnHandle(c *lockd.Call, h *handle, cmd uint32, payload, reply []byte) syscall.Errno {
+func (ic *ioctls) serveOnHandle(c *lockd.Call, h *handle, cmd uint32, payload, reply []byte) syscall.Errno {
 	switch cmd {
 	case ioc.CmdRequest:
-		return f.locks.ioctlRequest(c, h, payload, reply)
+		return ic.locks.ioctlRequest(c, h, payload, reply)
 	case ioc.CmdConvert:
-		return f.locks.ioctlConvert(c, h, payload, reply)
+		return ic.locks.ioctlConvert(c, h, payload, reply)
 	case ioc.CmdToken:
-		return f.locks.ioctlToken(c, h, payload, reply)
+		return ic.locks.ioctlToken(c, h, payload, reply)
 	case ioc.CmdSequencer:
-		return f.locks.ioctlSequencer(c, h, payload, reply)
+		return ic.locks.ioctlSequencer(c, h, payload, reply)
 	case ioc.CmdNotice:
-		return f.notices.ioctlNotice(c, h, payload, reply)
+		return ic.notices.ioctlNotice(c, h, payload, reply)
 	case ioc.CmdValueGet:
-		return f.reader.ioctlValueGet(c, h, payload, reply)
+		return ic.reader.ioctlValueGet(c, h, payload, reply)
 	case ioc.CmdValueSet:
-		return f.writer.ioctlValueSet(c, h, payload, reply)
+		return ic.writer.ioctlValueSet(c, h, payload, reply)
 	case ioc.CmdInfo:
-		return f.locks.ioctlInfo(c, h, payload, reply)
+		return ic.locks.ioctlInfo(c, h, payload, reply)
 	case ioc.CmdCancel:
-		return f.locks.ioctlCancel(c, h, payload, reply)
+		return ic.locks.ioctlCancel(c, h, payload, reply)
 	case ioc.CmdInvalid:
-		return f.writer.ioctlInvalid(c, h, payload, reply)
+		return ic.writer.ioctlInvalid(c, h, payload, reply)
 	case ioc.CmdEndPersistence:
-		return f.locks.ioctlEndPersistence(c, h, payload, reply)
+		return ic.locks.ioctlEndPersistence(c, h, payload, reply)
 	case ioc.CmdUpdate:
-		return f.updater.ioctlUpdate(c, h, payload, reply)
+		return ic.updater.ioctlUpdate(c, h, payload, reply)
 	case ioc.CmdRelease:
-		return f.locks.ioctlRelease(c, h, payload, reply)
+		return ic.locks.ioctlRelease(c, h, payload, reply)
 	case ioc.CmdLease:
-		return f.locks.ioctlLease(c, h, payload, reply)
+		return ic.locks.ioctlLease(c, h, payload, reply)
 	case ioc.CmdTerms:
-		return f.locks.ioctlHoldOptions(c, h, payload, reply)
+		return ic.locks.ioctlHoldOptions(c, h, payload, reply)
 	}
 	return syscall.ENOTTY
 }
@@ -345,12 +359,12 @@ func (li *lockInspector) ioctlCheck(c *lockd.Call, payload, reply []byte) syscal
 
 // ioctlSoleReleaser records whether the calling thread is the only one that can release its
 // process's locks, for use in deadlock detection. See ioc.Alone.
-func (f *FS) ioctlSoleReleaser(c *lockd.Call, payload, reply []byte) syscall.Errno {
+func (ic *ioctls) ioctlSoleReleaser(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	a, err := ioc.DecodeAlone(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
-	if f.host.SetSoleReleaser(c, a.Alone) != nil {
+	if ic.host.SetSoleReleaser(c, a.Alone) != nil {
 		return syscall.ESRCH
 	}
 	a.Encode(reply)

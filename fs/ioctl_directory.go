@@ -26,7 +26,7 @@ func isDirectoryIoctl(cmd uint32) bool {
 }
 
 func (d *dirHandle) handleForIoctl(c *lockd.Call, cmd uint32) (*handle, syscall.Errno) {
-	if !isDirectoryIoctl(cmd) || d.fs.rules.hasDomains {
+	if !isDirectoryIoctl(cmd) || d.dirs.rules.hasDomains {
 		return nil, 0
 	}
 	return d.ensureLockHandle(c)
@@ -38,26 +38,25 @@ func (d *dirHandle) handleForIoctl(c *lockd.Call, cmd uint32) (*handle, syscall.
 func (d *dirHandle) ensureLockHandle(c *lockd.Call) (*handle, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if h := d.fs.handles.getHandle(d.lockID); h != nil {
+	if h := d.dirs.handles.getHandle(d.lockID); h != nil {
 		return h, 0
 	}
 
-	n := d.fs.host.View().Node(d.ino)
+	n := d.dirs.host.View().Node(d.ino)
 	switch {
 	case n == nil:
 		return nil, syscall.ESTALE
-	case !d.fs.permissions.VisibilityOf(c).User.MaySearch(n): // same as opening DIR/.lock
+	case !d.dirs.permissions.VisibilityOf(c).User.MaySearch(n): // same as opening DIR/.lock
 		return nil, syscall.EACCES
 	}
-	if err := d.fs.host.Memory().Check(c.UID, fileBytes); err != nil {
+	if err := d.dirs.host.Memory().Check(c.UID, fileBytes); err != nil {
 		return nil, errno(err, lockCall)
 	}
 
-	h := &handle{fs: d.fs, ino: d.ino, permissions: d.fs.permissions.OnFile(c, n, 0)}
-	h.initLock(d.ino, d.opener, d.openedAt)
-	h.lock.OpenerUID = c.UID
-	d.fs.host.NoteHeirClose(&h.lock) // without FLUSH, we never see an heir's close
-	d.fs.openNodes.Add(d.ino, c.UID, false)
-	d.lockID = d.fs.handles.add(h, c.UID)
+	h := d.dirs.handleParts.newHandle(d.ino, opening{node: d.ino, thread: d.opener, uid: c.UID, openedAt: d.openedAt})
+	h.permissions = d.dirs.permissions.OnFile(c, n, 0)
+	d.dirs.host.NoteHeirClose(&h.lock) // without FLUSH, we never see an heir's close
+	d.dirs.openNodes.Add(d.ino, c.UID, false)
+	d.lockID = d.dirs.handles.add(h, c.UID)
 	return h, 0
 }

@@ -25,7 +25,7 @@ const keyXattr = "user.lockfs-key"
 type nameRules struct {
 	*core
 	inspector *lockInspector
-	creators scratchCreators
+	creators  scratchCreators
 }
 
 // scratchCreators is what nameRules needs from scratchFiles, which itself depends on it.

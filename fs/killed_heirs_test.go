@@ -16,18 +16,18 @@ func TestHeirCountsOnlyIfItOutlivesTheOpener(t *testing.T) {
 	now := time.Hour
 	host := lockd.New(lockd.Config{Name: "test", Log: log.Member(), Now: func() int64 { return int64(now) }})
 	defer host.Close()
-	h := &handle{fs: New(Options{Host: host}), ino: 2, holderPID: opener}
+	h := &handle{parts: &New(Options{Host: host}).handleParts, ino: 2, holderPID: opener}
 
-	h.fs.writer.noteOrderlyClose(h, opener)
+	h.parts.writer.noteOrderlyClose(h, opener)
 	now += minHeirTime / 2
-	h.fs.writer.noteKilledHeir(h, syscall.SIGKILL)
+	h.parts.writer.noteKilledHeir(h, syscall.SIGKILL)
 	if h.hasFlag(heirWasKilled) {
 		t.Error("a helper that dies just after the opener's close counts as the holder")
 	}
 
 	now += minHeirTime
-	h.fs.writer.noteOrderlyClose(h, opener+1) // a child of the heir exits
-	h.fs.writer.noteKilledHeir(h, syscall.SIGKILL)
+	h.parts.writer.noteOrderlyClose(h, opener+1) // a child of the heir exits
+	h.parts.writer.noteKilledHeir(h, syscall.SIGKILL)
 	if !h.hasFlag(heirWasKilled) {
 		t.Error("an heir that has outlived the opener does not count as the holder")
 	}

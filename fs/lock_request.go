@@ -174,7 +174,7 @@ func (fl *fileLocks) checkRequest(h *handle, mode queue.Mode, flags ioc.Flags) e
 // all. They can never take a fenced lock, because enforcing a fence can kill a cgroup or reset the
 // machine.
 func (h *handle) mayLockAsReader(mode queue.Mode) bool {
-	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
+	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.parts.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
 // isBarredReader reports whether the handle is barred from taking any lock. Setting
@@ -185,7 +185,7 @@ func (h *handle) isBarredReader() bool {
 	if h.permissions.Includes(permission.LocksBarred) {
 		return true
 	}
-	return !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
+	return !h.permissions.Includes(permission.Write) && !h.parts.host.View().AllowsReaderLocks(h.ino)
 }
 
 // adoptLock adopts an orphan lock.
@@ -252,9 +252,9 @@ func (fl *fileLocks) convert(c *lockd.Call, h *handle, r lockd.Request, async bo
 
 // releaseLock releases the handle's lock.
 func (h *handle) releaseLock() {
-	h.fs.scratchFiles.of(h).noteRelease()
-	h.fs.ephemeral.releaseAndDelete(h)
-	h.fs.notices.dropBlocking(h)
+	h.parts.scratchFiles.of(h).noteRelease()
+	h.parts.ephemeral.releaseAndDelete(h)
+	h.parts.notices.dropBlocking(h)
 }
 
 // releaseAndDelete releases a handle's lock, which can delete an ephemeral file. In that case, later

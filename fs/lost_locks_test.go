@@ -251,7 +251,7 @@ func TestFlockLostBeforeCommit(t *testing.T) {
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)
 	l.replaceSession()
 	h, request := l.posix.handles.get(l.flocked).(*handle), header(0, 0)
-	err := h.fs.writer.commitUnbuffered(l.posix.call(&request, nil), h, writer, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: []byte("late")}})
+	err := h.parts.writer.commitUnbuffered(l.posix.call(&request, nil), h, writer, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: []byte("late")}})
 	if !errors.Is(err, lockd.ErrLost) {
 		t.Errorf("the commit returns %v, want %v", err, lockd.ErrLost)
 	}

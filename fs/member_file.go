@@ -15,8 +15,8 @@ type memberFile struct {
 	registration *member.File
 }
 
-func (f *FS) newMemberFile(registration *member.File) *memberFile {
-	return &memberFile{writeOnlyFile: writeOnlyFile{&f.freshness}, mount: f.core, registration: registration}
+func (gf *generatedFiles) newMemberFile(registration *member.File) *memberFile {
+	return &memberFile{writeOnlyFile: writeOnlyFile{gf.freshness}, mount: gf.core, registration: registration}
 }
 
 // write relies on the kernel to send one WRITE at a time.
@@ -37,19 +37,19 @@ func (m *memberFile) export(map[uint32]int) FileHandover {
 
 func (m *memberFile) resume() { m.registration.Resume() }
 
-func (f *FS) openMember(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+func (gf *generatedFiles) openMember(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	switch access := in.Flags & syscall.O_ACCMODE; {
 	case access != syscall.O_WRONLY && access != syscall.O_RDWR:
 		return fuse.EINVAL
-	case f.options.Restrictions.ReadOnly:
+	case gf.options.Restrictions.ReadOnly:
 		return fuse.EROFS
-	case f.isLockName(a.target.name):
+	case gf.isLockName(a.target.name):
 		return fuse.EINVAL
-	case f.host.CheckLease() != nil:
+	case gf.host.CheckLease() != nil:
 		return fuse.EIO
 	}
-	file := f.members.Open(member.Target{Dir: a.target.dir, Name: a.target.name, ID: a.MemberID, UID: in.Uid})
+	file := gf.members.Open(member.Target{Dir: a.target.dir, Name: a.target.name, ID: a.MemberID, UID: in.Uid})
 	// A stream has no offset, which would otherwise grow past RLIMIT_FSIZE.
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_STREAM | fuse.FOPEN_NOFLUSH
-	return f.addFile(in, f.newMemberFile(file), out)
+	return gf.addFile(in, gf.newMemberFile(file), out)
 }

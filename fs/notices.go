@@ -126,9 +126,9 @@ func (h *handle) Notice(n notice.Notice) {
 	if n.Kind == notice.Granted || n.Kind == notice.Converted {
 		h.noteGrant()
 	}
-	h.fs.notices.deliver(h, n)
+	h.parts.notices.deliver(h, n)
 	if blocksRequest(&n) {
-		h.fs.scratchFiles.of(h).noteBlocking()
+		h.parts.scratchFiles.of(h).noteBlocking()
 	}
 }
 

@@ -41,8 +41,8 @@ func TestConversionDropsOnlyEarlierBlockingNotices(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.blockRequest(node, queue.EX)()
-	h.fs.notices.dropBlocking(h)
-	if n, ok := h.fs.notices.take(h); !ok || n.remaining != 0 || n.Mode != queue.PR || n.Wanted != queue.EX {
+	h.parts.notices.dropBlocking(h)
+	if n, ok := h.parts.notices.take(h); !ok || n.remaining != 0 || n.Mode != queue.PR || n.Wanted != queue.EX {
 		t.Errorf("got notice %v and %d more, want only the one about PR blocking EX", n.Notice, n.remaining)
 	}
 }
@@ -76,7 +76,7 @@ func TestProgramThatSeesALossGetsItsNotice(t *testing.T) {
 		}
 		<-late.lost
 		reply := make([]byte, ioc.TextSize)
-		if errno := h.fs.notices.ioctlNotice(&lockd.Call{Park: deliver}, h, make([]byte, ioc.TextSize), reply); errno != 0 {
+		if errno := h.parts.notices.ioctlNotice(&lockd.Call{Park: deliver}, h, make([]byte, ioc.TextSize), reply); errno != 0 {
 			t.Fatalf("the lock is lost, and the request for a notice fails: %v", errno)
 		}
 		if n, err := ioc.DecodeNotice(reply); err != nil || n.Kind != ioc.Lost {

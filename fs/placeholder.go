@@ -15,9 +15,9 @@ import (
 
 const placeholderIno = 0
 
-func (f *FS) newPlaceholder(in *fuse.OpenIn) *handle {
-	f.openNodes.Add(placeholderIno, in.Uid, false)
-	h := f.newHandle(in, placeholderIno)
+func (s *backgroundOpens) newPlaceholder(in *fuse.OpenIn) *handle {
+	s.openNodes.Add(placeholderIno, in.Uid, false)
+	h := s.handleParts.newHandle(placeholderIno, openingOf(in, s.host.Now()))
 	h.permissions = permission.Read
 	h.ownMode = true
 	return h
@@ -25,10 +25,10 @@ func (f *FS) newPlaceholder(in *fuse.OpenIn) *handle {
 
 // removeHandle takes a handle out of the handle table, and stops its background open, if any. It returns
 // nil if the ID is unknown.
-func (f *FS) removeHandle(id uint64) *handle {
-	h, ok := f.handles.remove(id).(*handle)
+func (s *backgroundOpens) removeHandle(id uint64) *handle {
+	h, ok := s.handles.remove(id).(*handle)
 	if ok && h.isPlaceholder() {
-		f.backgroundOpens.withdraw(id)
+		s.withdraw(id)
 	}
 	return h
 }
@@ -37,7 +37,7 @@ func (h *handle) isPlaceholder() bool { return h.ino == placeholderIno }
 
 // placeholderIoctl answers the ioctls that would need a placeholder's file. If isDone is false, the
 // ioctl proceeds as usual, with the handle that the descriptor has by then.
-func (f *FS) placeholderIoctl(h *handle, in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, isDone bool) {
+func (s *backgroundOpens) placeholderIoctl(h *handle, in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, isDone bool) {
 	if !h.isPlaceholder() || !isHandleIoctl(in.Cmd) || len(reply) < ioc.Size(in.Cmd) {
 		return 0, false
 	}
@@ -46,24 +46,24 @@ func (f *FS) placeholderIoctl(h *handle, in *fuse.IoctlIn, reply []byte) (_ sysc
 	case ioc.CmdNotice, ioc.CmdLease:
 		return 0, false
 	case ioc.CmdInfo:
-		h.placeholderInfo().Encode(reply)
+		s.placeholderInfo(h).Encode(reply)
 		return 0, true
 	case ioc.CmdCancel, ioc.CmdRelease:
-		if f.backgroundOpens.withdraw(in.Fh) {
+		if s.withdraw(in.Fh) {
 			h.Notice(notice.Notice{Kind: notice.Failed, Err: syscall.ECANCELED})
-		} else if f.handles.getHandle(in.Fh) != h {
+		} else if s.handles.getHandle(in.Fh) != h {
 			return 0, false
 		}
 		ioc.Token{}.Encode(reply)
 		return 0, true
 	}
-	return f.notices.notGrantedErrno(h), true
+	return s.notices.notGrantedErrno(h), true
 }
 
-func (h *handle) placeholderInfo() ioc.Info {
-	info := ioc.Info{View: h.fs.rules.ioc}
-	if !h.fs.notices.hasOutcome(h) {
-		a, _ := h.fs.aliases.Get(h.nodeID())
+func (s *backgroundOpens) placeholderInfo(h *handle) ioc.Info {
+	info := ioc.Info{View: s.rules.ioc}
+	if !s.notices.hasOutcome(h) {
+		a, _ := s.aliases.Get(h.nodeID())
 		info.State = ioc.Waiting
 		info.Wanted = uint32(a.Mode)
 	}

@@ -13,4 +13,6 @@ type rangeOwners struct {
 // exportHandle adds a handle's lock owners to a handover. The caller must hold mu.
 func (ro *rangeOwners) exportHandle(h *handle, x *HandleHandover) { x.RangeOwners = h.work.rangeOwners }
 
-func (ro *rangeOwners) importHandle(h *handle, x *HandleHandover) { h.ensureWork().rangeOwners = x.RangeOwners }
+func (ro *rangeOwners) importHandle(h *handle, x *HandleHandover) {
+	h.ensureWork().rangeOwners = x.RangeOwners
+}

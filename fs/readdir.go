@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -18,7 +19,7 @@ import (
 // The handle keeps a state.View for that purpose, but a view keeps all of its values in memory.
 // After maxViewTime, the handle therefore copies the entries and drops the view.
 type dirHandle struct {
-	fs *FS
+	dirs     *directories
 	ino      uint64
 	opener   uint32        // thread ID
 	openedAt time.Duration // on the host's clock
@@ -52,6 +53,20 @@ const firstEntry = 2
 // attributes with one GETATTR per entry, whereas a single READDIRPLUS covers hundreds of entries.
 const maxCachedEntries = 200
 
+// directories opens and lists directories.
+type directories struct {
+	*core
+	control     *controldir.FS
+	dlmfs       *dlmfsView
+	ephemeral   *ephemeralFiles
+	freshness   *freshness
+	handleParts *handleParts
+	nameRules   *nameRules
+	staleCalls  *staleCalls
+
+	listingCopies listingCopies
+}
+
 // isLargeDir reports whether a directory has more than maxCachedEntries entries.
 func isLargeDir(view *state.View, dir uint64) bool {
 	entries := 0
@@ -64,18 +79,18 @@ func isLargeDir(view *state.View, dir uint64) bool {
 	return false
 }
 
-// openDir opens a directory. Unless the directory is large or has short-lived files, the kernel
+// open opens a directory. Unless the directory is large or has short-lived files, the kernel
 // caches its listing until an entry changes.
-func (f *FS) openDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if st := f.refuseFlockCommand(in); st != fuse.OK {
+func (ds *directories) open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if st := ds.refuseFlockCommand(in); st != fuse.OK {
 		return st
 	}
 	if nodeid.IsControl(in.NodeId) {
-		return f.openControlDir(cancel, in, out)
+		return ds.openControlDir(cancel, in, out)
 	}
-	n := f.node(in.NodeId)
+	n := ds.node(in.NodeId)
 	if n == nil {
-		n = f.staleCalls.removedNode(&in.InHeader, in.NodeId)
+		n = ds.staleCalls.removedNode(&in.InHeader, in.NodeId)
 	}
 	switch {
 	case n == nil:
@@ -84,28 +99,26 @@ func (f *FS) openDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return fuse.ENOTDIR
 	}
 
-	if st := f.ephemeral.awaitDeletion(&in.InHeader, cancel, n.Ino, ""); st != fuse.OK {
+	if st := ds.ephemeral.awaitDeletion(&in.InHeader, cancel, n.Ino, ""); st != fuse.OK {
 		return st
 	}
-	f.freshness.awaitInvalidations(&in.InHeader, cancel)
-	if f.mayCacheListing(n) {
+	ds.freshness.awaitInvalidations(&in.InHeader, cancel)
+	if ds.mayCacheListing(n) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
-	d := &dirHandle{fs: f, ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}
+	d := &dirHandle{dirs: ds, ino: n.Ino, opener: in.Pid, openedAt: ds.host.Now(), charge: memory.Charge{UID: in.Uid}}
 	if st := d.blockFlock(in); st != fuse.OK {
 		return st
 	}
-	return f.addFile(in, d, out)
+	return ds.addFile(in, d, out)
 }
 
-func (f *FS) mayCacheListing(dir *state.Node) bool {
-	if f.cacheTime() <= 0 || f.rules.hasDomains {
+func (ds *directories) mayCacheListing(dir *state.Node) bool {
+	if ds.cacheTime() <= 0 || ds.rules.hasDomains {
 		return false
 	}
-	return !dir.HasShortLivedFiles() && !isLargeDir(f.host.View(), dir.Ino)
+	return !dir.HasShortLivedFiles() && !isLargeDir(ds.host.View(), dir.Ino)
 }
-
-
 
 // addEntry adds an entry to a reply. It returns false if the reply is full.
 type addEntry func(fuse.DirEntry) bool
@@ -113,11 +126,11 @@ type addEntry func(fuse.DirEntry) bool
 // readDir fails if the host has no lease. OPENDIR must not, because a directory's descriptor can also
 // request its lock.
 func (d *dirHandle) readDir(in *fuse.ReadIn, add addEntry) fuse.Status {
-	if err := d.fs.host.CheckView(); err != nil {
+	if err := d.dirs.host.CheckView(); err != nil {
 		return status(err, treeCall)
 	}
 	if d.isFarSeek(in.Offset) {
-		d.fs.park(&in.InHeader)
+		d.dirs.park(&in.InHeader)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -135,7 +148,7 @@ func (d *dirHandle) list(offset uint64, add addEntry) {
 	}
 	if offset == 0 || d.view == nil {
 		d.resetListing()
-		view := d.fs.host.View()
+		view := d.dirs.host.View()
 		d.view = view
 		d.nextOffset = firstEntry
 		d.lastName = ""
@@ -155,16 +168,16 @@ func (d *dirHandle) list(offset uint64, add addEntry) {
 
 	d.seek(max(offset, firstEntry))
 	for name, n := range d.view.Entries(d.ino, d.lastName) {
-		if !d.fs.dlmfs.isListed(n.Ino) {
+		if !d.dirs.dlmfs.isListed(n.Ino) {
 			d.nextOffset++
 			d.lastName = name
 			continue
 		}
 		ino, mode := n.Ino, fileType(n)
 		shownName := name
-		if name == lockName && d.fs.nameRules.isShadowedDir(d.view, d.ino, shadowedDirName) {
+		if name == lockName && d.dirs.nameRules.isShadowedDir(d.view, d.ino, shadowedDirName) {
 			shownName = shadowedDirName
-		} else if d.fs.isLockName(name) {
+		} else if d.dirs.isLockName(name) {
 			ino, mode = d.ino|nodeid.LockFileBit, syscall.S_IFREG
 		}
 		if !add(fuse.DirEntry{Name: shownName, Ino: ino, Mode: mode, Off: d.nextOffset + 1}) {
@@ -184,7 +197,7 @@ func (d *dirHandle) resetListing() {
 	d.view = nil
 	d.listingCopy = nil
 	d.isDropped = false
-	d.fs.host.Memory().Set(&d.charge, 0)
+	d.dirs.host.Memory().Set(&d.charge, 0)
 }
 
 func (d *dirHandle) release(uint64) {
@@ -192,16 +205,16 @@ func (d *dirHandle) release(uint64) {
 	d.resetListing()
 	lockID := d.lockID
 	d.mu.Unlock()
-	d.fs.handles.release(lockID)
+	d.dirs.handles.release(lockID)
 	if d.blocksFlock {
-		d.fs.flockBlocker.Unblock(d.ino)
+		d.dirs.flockBlocker.Unblock(d.ino)
 	}
 }
 
 func (d *dirHandle) fixedBytes() int { return fileBytes }
 
 // noteSessionLoss invalidates the cached listing.
-func (d *dirHandle) noteSessionLoss() { d.fs.invalidations.Inode(0, d.ino, 0, 0) }
+func (d *dirHandle) noteSessionLoss() { d.dirs.invalidations.Inode(0, d.ino, 0, 0) }
 
 // isFarSeek reports whether reaching the offset requires skipping many entries. Such a seek is
 // slow, so another goroutine should take over reading from the kernel in the meantime.
@@ -226,7 +239,6 @@ func (d *dirHandle) seek(offset uint64) {
 		d.lastName = name
 	}
 }
-
 
 // fixedListing is an immutable list of directory entries. It serves as the open file for a
 // directory in .lockfs, and as a dirHandle's copy of its entries. Entries with an empty name are

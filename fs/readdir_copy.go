@@ -29,8 +29,8 @@ type listingCopies struct {
 // view can be freed. It must not hold d.mu while copying. A READDIR waits for that mutex without
 // parking, so holding it would stall the whole mount.
 func (d *dirHandle) dropView(view *state.View) {
-	d.fs.listingCopies.mu.Lock()
-	defer d.fs.listingCopies.mu.Unlock()
+	d.dirs.listingCopies.mu.Lock()
+	defer d.dirs.listingCopies.mu.Unlock()
 
 	d.mu.Lock()
 	charge := memory.Charge{UID: d.charge.UID}
@@ -41,8 +41,8 @@ func (d *dirHandle) dropView(view *state.View) {
 	}
 
 	var copied *fixedListing
-	if d.fs.chargeListing(&charge, view, d.ino) == nil {
-		copied = d.fs.copyListing(view, d.ino)
+	if d.dirs.chargeListing(&charge, view, d.ino) == nil {
+		copied = d.dirs.copyListing(view, d.ino)
 	}
 
 	d.mu.Lock()
@@ -56,30 +56,30 @@ func (d *dirHandle) dropView(view *state.View) {
 			return
 		}
 	}
-	d.fs.host.Memory().Set(&charge, 0)
+	d.dirs.host.Memory().Set(&charge, 0)
 }
 
 // chargeListing measures a directory's listing, and charges a user for the memory that a copy will
 // need. It fails if that would exceed their limit. Measuring is slow, so a recently refused size is
 // remembered, and the call fails immediately if that size still does not fit. The caller must hold
 // listingCopies.mu.
-func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) error {
-	c, ledger := &f.listingCopies, f.host.Memory()
-	if c.refusedSizes == nil || f.host.Now() > c.resetAt {
-		c.refusedSizes, c.resetAt = make(map[uint64]int), f.host.Now()+maxViewTime
+func (ds *directories) chargeListing(charge *memory.Charge, view *state.View, dir uint64) error {
+	c, ledger := &ds.listingCopies, ds.host.Memory()
+	if c.refusedSizes == nil || ds.host.Now() > c.resetAt {
+		c.refusedSizes, c.resetAt = make(map[uint64]int), ds.host.Now()+maxViewTime
 	}
 	if err := ledger.Check(charge.UID, c.refusedSizes[dir]); err != nil {
 		return err
 	}
 
-	bytes, began := 0, f.host.Now()
+	bytes, began := 0, ds.host.Now()
 	for name := range view.Entries(dir, "") {
 		bytes += entryBytes(name)
 	}
 	err := ledger.TrySet(charge, bytes)
 	if err != nil {
 		c.refusedSizes[dir] = bytes
-		c.resetAt += f.host.Now() - began // so that the record outlasts a slow measurement
+		c.resetAt += ds.host.Now() - began // so that the record outlasts a slow measurement
 	}
 	return err
 }
@@ -87,9 +87,9 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 // copyListing returns a copy of a directory's listing. Element i of the copy is the entry at
 // READDIR offset i. An entry that the mount does not list is represented by a placeholder with an
 // empty name.
-func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
+func (ds *directories) copyListing(view *state.View, dir uint64) *fixedListing {
 	var list []fuse.DirEntry
-	all := dirHandle{fs: f, ino: dir, view: view, nextOffset: firstEntry}
+	all := dirHandle{dirs: ds, ino: dir, view: view, nextOffset: firstEntry}
 	all.list(1, func(e fuse.DirEntry) bool {
 		list = append(list, make([]fuse.DirEntry, int(e.Off)-1-len(list))...)
 		list = append(list, e)

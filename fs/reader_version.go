@@ -107,7 +107,7 @@ func (vr *valueReader) setCursor(h *handle, cursor readcursor.Cursor) syscall.Er
 // mu.
 func (h *handle) endVersion() {
 	if h.work != nil {
-		_ = h.work.setCursor(h.fs.host.Memory(), h.lock.OpenerUID, readcursor.Cursor{}) // needs no memory, so cannot fail
+		_ = h.work.setCursor(h.parts.host.Memory(), h.lock.OpenerUID, readcursor.Cursor{}) // needs no memory, so cannot fail
 	}
 }
 

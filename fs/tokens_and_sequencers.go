@@ -138,12 +138,12 @@ func (h *handle) holderDescriptor() process.Descriptor {
 
 func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 	switch mode := h.lock.Mode(); {
-	case h.fs.host.CheckLock(&h.lock) != nil:
+	case h.parts.host.CheckLock(&h.lock) != nil:
 		return sequencer.Sequencer{}, syscall.EIO
 	case mode == queue.None:
 		return sequencer.Sequencer{}, syscall.EINVAL
 	default:
-		return sequencer.Sequencer{Mode: mode, Token: h.lock.Token(), Path: h.fs.host.View().Path(h.ino)}, 0
+		return sequencer.Sequencer{Mode: mode, Token: h.lock.Token(), Path: h.parts.host.View().Path(h.ino)}, 0
 	}
 }
 
