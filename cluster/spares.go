@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/hashicorp/raft"
 )
@@ -15,48 +14,6 @@ import (
 
 // rootCount returns the target size of the Raft configuration: the voters plus the spares.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
-
-// chooseSpares decides whether to add or remove a spare. If the Raft configuration has too many
-// hosts, it returns a spare to remove. If another spare is needed, it returns the candidates, best
-// first. These are live hosts that currently follow a relay.
-//
-// Spares stand by to become voters, so a spare is replaced if it is down or is configured never to
-// vote, provided that a better host is available. The replacement is added first, and a later call
-// returns the old spare for removal.
-func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
-	countZones(hosts)
-	var worst memberInfo
-	roots := 0
-	isReplaceable := false
-	for _, h := range hosts {
-		if h.isRelayed {
-			if h.isAlive {
-				next = append(next, h)
-			}
-			continue
-		}
-		roots++
-		if !h.isVoter && (worst.id == "" || isWorse(h, worst)) {
-			worst = h
-		}
-		if !h.isVoter && h.isGone {
-			isReplaceable = true
-		}
-	}
-
-	if roots > rootCount {
-		return worst.id, nil
-	}
-
-	slices.SortStableFunc(next, compareVoterFitness)
-	switch {
-	case roots < rootCount, isReplaceable:
-		return "", next
-	case worst.isAlive && worst.preference == VoteNever:
-		return "", slices.DeleteFunc(next, func(h memberInfo) bool { return h.preference == VoteNever })
-	}
-	return "", nil
-}
 
 // reviewSpares adds or removes one spare, if necessary. It returns true if it attempted a change,
 // in which case another review is needed.

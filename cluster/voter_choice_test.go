@@ -90,3 +90,30 @@ func TestGoneVotersAreDemotedIfThatHelps(t *testing.T) {
 		}
 	}
 }
+
+func TestChooseSpares(t *testing.T) {
+	voter, spare := memberInfo{id: "voter", isVoter: true}, memberInfo{id: "spare", isAlive: true}
+	late, gone := memberInfo{id: "late"}, memberInfo{id: "gone", isGone: true}
+	unwilling := memberInfo{id: "unwilling", isAlive: true, preference: VoteNever}
+	relayed := []memberInfo{
+		{id: "laptop", isAlive: true, preference: VoteNever, isRelayed: true}, {id: "dead", isRelayed: true}, {id: "server", isAlive: true, isRelayed: true},
+	}
+	for want, cases := range map[string][][]memberInfo{
+		"out= in=[]":              {{voter, spare}, {voter, late}, {voter, voter, voter}},
+		"out= in=[server laptop]": {{voter}, {voter, gone}},
+		"out= in=[server]":        {{voter, unwilling}},
+		"out=gone in=[]":          {{voter, spare, gone}, {voter, gone, unwilling}},
+		"out=unwilling in=[]":     {{voter, spare, unwilling}},
+	} {
+		for _, roots := range cases {
+			surplus, next := chooseSpares(slices.Concat(roots, relayed), 2)
+			var ids []raft.ServerID
+			for _, h := range next {
+				ids = append(ids, h.id)
+			}
+			if got := fmt.Sprintf("out=%s in=%s", surplus, ids); got != want {
+				t.Errorf("%+v: %s, want %s", roots, got, want)
+			}
+		}
+	}
+}
