@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/lockfs/lockfs/cluster/internal/voterchoice"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
@@ -21,6 +22,16 @@ const (
 // NoSpares is the value of Config.Spares that disables spares. Every nonvoter then receives the log
 // from a relay.
 const NoSpares = -1
+
+// VotePreference says whether a host should be a voter.
+type VotePreference = voterchoice.Preference
+
+// Values of VotePreference. The empty string means VoteIfNeeded.
+const (
+	VoteNever    = voterchoice.Never    // a voter only while no other host can be one
+	VoteIfNeeded = voterchoice.IfNeeded // a voter if the cluster has too few
+	VotePrefer   = voterchoice.Prefer   // chosen ahead of hosts with VoteIfNeeded
+)
 
 // Config configures a Node. Only Dir is required. With the defaults, the host forms a single-host
 // cluster on the loopback interface.

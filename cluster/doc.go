@@ -41,7 +41,7 @@
 //	                                                           spares.go, join_clone.go,
 //	                                                           transient_hosts.go
 //	memberWatcher      reacts to changes in other hosts        member_watcher.go, voter_review.go,
-//	                                                           voter_choice.go, disk_problems.go
+//	                                                           disk_problems.go
 //	creator            creates a cluster                       cluster_creation.go
 //	announcer          asks the leader to admit this host      join_announcer.go
 //	leaver             asks the leader to remove a host        leave.go
@@ -66,7 +66,8 @@
 //
 // Package storage keeps the log and snapshots on disk. Package replication carries entries to the
 // log, and expires sessions that were not renewed. Package raftadapter corrects the raft library,
-// and package relay contains the rules for relays.
+// and package relay contains the rules for relays. Package voterchoice ranks the hosts as voters
+// and spares.
 //
 // # Stages of a host
 //

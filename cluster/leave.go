@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/internal/voterchoice"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
@@ -63,8 +64,8 @@ func (l *leaver) checkLeave() error {
 
 	var successors []raft.ServerID // one of these must be promoted before this host leaves
 	for _, h := range l.listSuccessors() {
-		if h.isAlive && len(successors) < maxTargets {
-			successors = append(successors, h.id)
+		if h.IsAlive && len(successors) < maxTargets {
+			successors = append(successors, h.ID)
 		}
 	}
 	if !slices.ContainsFunc(successors, l.roster.probeHosts(successors)) {
@@ -75,13 +76,13 @@ func (l *leaver) checkLeave() error {
 
 // listSuccessors returns the hosts that could replace this host as the only voter, best first.
 // Transient hosts are excluded, because the cluster would be lost when such a host is discarded.
-func (l *leaver) listSuccessors() []memberInfo {
+func (l *leaver) listSuccessors() []voterchoice.Candidate {
 	census := l.roster.takeCensus()
-	hosts := slices.DeleteFunc(census.listMembers(l.roster.book.Configured()), func(h memberInfo) bool {
-		listed, _ := census.view.Host(string(h.id))
-		return h.isSelf || listed.Transient
+	hosts := slices.DeleteFunc(census.listMembers(l.roster.book.Configured()), func(h voterchoice.Candidate) bool {
+		listed, _ := census.view.Host(string(h.ID))
+		return h.IsSelf || listed.Transient
 	})
-	slices.SortStableFunc(hosts, compareVoterFitness)
+	slices.SortStableFunc(hosts, voterchoice.CompareFitness)
 	return hosts
 }
 
@@ -226,7 +227,7 @@ func (l *leaver) transferBeforeLeaving(ctx context.Context) error {
 func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	var errs []error
 	for _, h := range l.listSuccessors() {
-		err := l.membership.promote(ctx, h.id)
+		err := l.membership.promote(ctx, h.ID)
 		if err == nil {
 			return nil
 		}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/voterchoice"
 )
 
 // A spare is a nonvoter in the Raft configuration. It is a root of the relay tree, and the first
@@ -17,20 +19,20 @@ func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
 // reviewSpares adds or removes one spare, if necessary. It returns true if it attempted a change,
 // in which case another review is needed.
-func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (again bool) {
+func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []voterchoice.Candidate) (again bool) {
 	m := v.membership
 	if !m.replica.view().HasRelays() || m.isLeaving.Load() {
 		return false
 	}
 
-	surplus, next := chooseSpares(hosts, m.config.rootCount())
+	surplus, next := voterchoice.ChooseSpares(hosts, m.config.rootCount())
 	if surplus != "" {
 		v.report("cannot move a spare to a relay", m.dismissSpare(ctx, surplus))
 		return true
 	}
 
 	for _, h := range next {
-		err := m.addSpare(ctx, h.id)
+		err := m.addSpare(ctx, h.ID)
 		v.report("cannot make a host a spare yet", err)
 		if err == nil || ctx.Err() != nil {
 			break

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/voterchoice"
 )
 
 // This file decides which hosts are voters. How a host casts its vote is in raftadapter/vote.go,
@@ -27,7 +29,7 @@ const goneAfter = 60 * time.Second
 //   - A voter is gone if it has no session and gossip cannot reach it. After goneAfter, a live host
 //     that has caught up replaces it. The old voter remains a member.
 //   - If no replacement is available, a voter that is gone is still demoted, provided that this
-//     reduces the quorum size (isWorthShrinking).
+//     reduces the quorum size (voterchoice.IsWorthShrinking).
 //   - Hosts with VotePrefer rank highest, then those in zones with few voters. A voter is replaced
 //     by a nonvoter that outranks it.
 //   - A host with VoteNever is a voter only while no other host can be one.
@@ -84,13 +86,13 @@ func (v *voteReviewer) review() (again bool) {
 	voters, gone := 0, []raft.ServerID(nil)
 	for i := range servers {
 		h := &hosts[i]
-		isReplaceable := h.isVoter || len(hosts) > len(servers)
-		h.isGone = v.goneSince.hasLasted(h.id, isReplaceable && census.isGone(string(h.id)), m.config.goneAfter)
-		if h.isVoter {
+		isReplaceable := h.IsVoter || len(hosts) > len(servers)
+		h.IsGone = v.goneSince.hasLasted(h.ID, isReplaceable && census.isGone(string(h.ID)), m.config.goneAfter)
+		if h.IsVoter {
 			voters++
 		}
-		if h.isVoter && h.isGone {
-			gone = append(gone, h.id)
+		if h.IsVoter && h.IsGone {
+			gone = append(gone, h.ID)
 		}
 	}
 
@@ -101,26 +103,26 @@ func (v *voteReviewer) review() (again bool) {
 
 	if !m.isLeaving.Load() { // a leaving leader may have promoted an extra voter on purpose
 		if voters > m.config.Voters {
-			surplus := worstVoter(hosts).id
+			surplus := voterchoice.WorstVoter(hosts).ID
 			if len(gone) > 0 {
 				surplus = gone[0]
 			}
 			v.report("there are more voters than --voters asks for", m.demote(ctx, surplus))
 			return true
 		}
-		if id := findUnwillingVoter(hosts); id != "" {
+		if id := voterchoice.FindUnwillingVoter(hosts); id != "" {
 			v.report("cannot demote a host that should not vote", m.demote(ctx, id))
 			return true
 		}
 	}
 
-	if voters >= m.config.Voters && len(gone) == 0 && !hasBetterVoter(hosts) {
+	if voters >= m.config.Voters && len(gone) == 0 && !voterchoice.HasBetterVoter(hosts) {
 		return v.reviewSpares(ctx, hosts) || again
 	}
 
 	// Promote before demoting, so that a replacement never reduces the number of live voters.
-	for _, next := range nextVoters(hosts) {
-		if err := m.promote(ctx, next.id); err != nil {
+	for _, next := range voterchoice.NextVoters(hosts) {
+		if err := m.promote(ctx, next.ID); err != nil {
 			v.report("cannot promote a host to voter yet", err)
 			again = true
 			continue
@@ -133,7 +135,7 @@ func (v *voteReviewer) review() (again bool) {
 		return true
 	}
 
-	if !m.isLeaving.Load() && isWorthShrinking(voters, len(gone)) {
+	if !m.isLeaving.Load() && voterchoice.IsWorthShrinking(voters, len(gone)) {
 		v.report("cannot demote a voter that is gone", m.demote(ctx, gone[0]))
 		return true
 	}
@@ -142,22 +144,22 @@ func (v *voteReviewer) review() (again bool) {
 
 // listMembers describes all members: first the given servers of the Raft configuration, in order,
 // and then the hosts that follow relays.
-func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
+func (c *census) listMembers(servers []raft.Server) (list []voterchoice.Candidate) {
 	configured := map[string]bool{}
 	for _, s := range servers {
 		configured[string(s.ID)] = true
-		list = append(list, memberInfo{id: s.ID, isVoter: s.Suffrage == raft.Voter})
+		list = append(list, voterchoice.Candidate{ID: s.ID, IsVoter: s.Suffrage == raft.Voter})
 	}
 	for h := range c.view.Hosts() {
 		if !configured[h.ID] && c.view.HasRelays() {
-			list = append(list, memberInfo{id: raft.ServerID(h.ID), isRelayed: true})
+			list = append(list, voterchoice.Candidate{ID: raft.ServerID(h.ID), IsRelayed: true})
 		}
 	}
 
 	for i := range list {
-		h, id := &list[i], string(list[i].id)
-		h.isAlive, h.isSelf = c.hostState(id) == StateAlive, id == c.roster.id()
-		h.preference, h.zone = c.votePreferenceOf(id)
+		h, id := &list[i], string(list[i].ID)
+		h.IsAlive, h.IsSelf = c.hostState(id) == StateAlive, id == c.roster.id()
+		h.Preference, h.Zone = c.votePreferenceOf(id)
 	}
 	return list
 }

@@ -1,4 +1,4 @@
-package cluster
+package voterchoice
 
 import (
 	"fmt"
@@ -31,33 +31,33 @@ func TestVoteChoice(t *testing.T) {
 		{1, "a:* a:* b:*", "0"},
 		{3, "a:prefer* a:prefer* a:prefer* b:", "0 1 2"},
 	} {
-		var hosts []memberInfo
+		var hosts []Candidate
 		for i, text := range strings.Fields(test.hosts) {
 			zone, wish, _ := strings.Cut(strings.TrimRight(text, "*!"), ":")
-			hosts = append(hosts, memberInfo{
-				id: raft.ServerID(fmt.Sprint(i)), zone: zone, preference: VotePreference(wish), isVoter: strings.Contains(text, "*"), isAlive: !strings.Contains(text, "!"),
-				isSelf: i == 0,
+			hosts = append(hosts, Candidate{
+				ID: raft.ServerID(fmt.Sprint(i)), Zone: zone, Preference: Preference(wish), IsVoter: strings.Contains(text, "*"), IsAlive: !strings.Contains(text, "!"),
+				IsSelf: i == 0,
 			})
 		}
 
 		set := func(id raft.ServerID, votes bool) {
-			i := slices.IndexFunc(hosts, func(h memberInfo) bool { return h.id == id })
-			hosts[i].isVoter = votes
+			i := slices.IndexFunc(hosts, func(h Candidate) bool { return h.ID == id })
+			hosts[i].IsVoter = votes
 		}
 		changes := 0
 		for ; changes < 50; changes++ {
 			voters := 0
 			for _, h := range hosts {
-				if h.isVoter {
+				if h.IsVoter {
 					voters++
 				}
 			}
 			if voters > test.voters {
-				set(worstVoter(hosts).id, false)
-			} else if id := findUnwillingVoter(hosts); id != "" {
+				set(WorstVoter(hosts).ID, false)
+			} else if id := FindUnwillingVoter(hosts); id != "" {
 				set(id, false)
-			} else if next := nextVoters(hosts); len(next) > 0 && (voters < test.voters || hasBetterVoter(hosts)) {
-				set(next[0].id, true)
+			} else if next := NextVoters(hosts); len(next) > 0 && (voters < test.voters || HasBetterVoter(hosts)) {
+				set(next[0].ID, true)
 			} else {
 				break
 			}
@@ -65,8 +65,8 @@ func TestVoteChoice(t *testing.T) {
 
 		var got []string
 		for _, h := range hosts {
-			if h.isVoter {
-				got = append(got, string(h.id))
+			if h.IsVoter {
+				got = append(got, string(h.ID))
 			}
 		}
 		if strings.Join(got, " ") != test.want || changes == 50 {
@@ -82,7 +82,7 @@ func TestGoneVotersAreDemotedIfThatHelps(t *testing.T) {
 		{1, 0, 1}, {2, 1, 2}, {3, 1, 3}, {4, 0, 4}, {4, 1, 3}, {5, 1, 5}, {5, 2, 3}, {6, 1, 5}, {6, 2, 5}, {7, 1, 7}, {7, 2, 5}, {7, 3, 5},
 	} {
 		voters := test.voters
-		for gone := test.gone; isWorthShrinking(voters, gone); gone-- {
+		for gone := test.gone; IsWorthShrinking(voters, gone); gone-- {
 			voters--
 		}
 		if voters != test.want {
@@ -92,13 +92,13 @@ func TestGoneVotersAreDemotedIfThatHelps(t *testing.T) {
 }
 
 func TestChooseSpares(t *testing.T) {
-	voter, spare := memberInfo{id: "voter", isVoter: true}, memberInfo{id: "spare", isAlive: true}
-	late, gone := memberInfo{id: "late"}, memberInfo{id: "gone", isGone: true}
-	unwilling := memberInfo{id: "unwilling", isAlive: true, preference: VoteNever}
-	relayed := []memberInfo{
-		{id: "laptop", isAlive: true, preference: VoteNever, isRelayed: true}, {id: "dead", isRelayed: true}, {id: "server", isAlive: true, isRelayed: true},
+	voter, spare := Candidate{ID: "voter", IsVoter: true}, Candidate{ID: "spare", IsAlive: true}
+	late, gone := Candidate{ID: "late"}, Candidate{ID: "gone", IsGone: true}
+	unwilling := Candidate{ID: "unwilling", IsAlive: true, Preference: Never}
+	relayed := []Candidate{
+		{ID: "laptop", IsAlive: true, Preference: Never, IsRelayed: true}, {ID: "dead", IsRelayed: true}, {ID: "server", IsAlive: true, IsRelayed: true},
 	}
-	for want, cases := range map[string][][]memberInfo{
+	for want, cases := range map[string][][]Candidate{
 		"out= in=[]":              {{voter, spare}, {voter, late}, {voter, voter, voter}},
 		"out= in=[server laptop]": {{voter}, {voter, gone}},
 		"out= in=[server]":        {{voter, unwilling}},
@@ -106,10 +106,10 @@ func TestChooseSpares(t *testing.T) {
 		"out=unwilling in=[]":     {{voter, spare, unwilling}},
 	} {
 		for _, roots := range cases {
-			surplus, next := chooseSpares(slices.Concat(roots, relayed), 2)
+			surplus, next := ChooseSpares(slices.Concat(roots, relayed), 2)
 			var ids []raft.ServerID
 			for _, h := range next {
-				ids = append(ids, h.id)
+				ids = append(ids, h.ID)
 			}
 			if got := fmt.Sprintf("out=%s in=%s", surplus, ids); got != want {
 				t.Errorf("%+v: %s, want %s", roots, got, want)
