@@ -1,18 +1,14 @@
 package cluster
 
-import (
-	"context"
-
-	"github.com/lockfs/lockfs/cluster/internal/replication"
-	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/history"
-)
+import "github.com/lockfs/lockfs/cluster/internal/replication"
 
 // Host is everything that a Node needs from this host's lock manager. It is implemented by
 // *lockd.Host.
 type Host interface {
 	// The lock manager is notified of every state change.
 	replication.Host
+	// It answers the requests of other hosts.
+	lockServiceHost
 
 	// RenewLease extends the session's lease. The stamp argument is the timestamp that the Host
 	// passed to Node.Renew. The lease is measured from that time.
@@ -24,22 +20,4 @@ type Host interface {
 	SetQuarantined(isQuarantined bool)
 	// ReleaseCachedLocks makes the host release its cached locks. It must return quickly.
 	ReleaseCachedLocks()
-
-	// The remaining methods serve requests from other hosts.
-
-	// HoldsLock reports whether a process on this host holds the lock l.
-	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
-	// LocalHolders lists the locks that processes on this host hold on a resource.
-	LocalHolders(ctx context.Context, ino uint64) ([]lockd.LockInfo, error)
-	// LocalWriter returns this host's PW or EX lock on a resource, or nil.
-	LocalWriter(ctx context.Context, q lockd.WriterQuery) (*lockd.LockInfo, error)
-	// LocalWriters is like LocalWriter for many files.
-	LocalWriters(ctx context.Context, q lockd.WritersQuery) ([]lockd.Writer, error)
-	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
-	// held it.
-	RevokeLocal(r lockd.Revocation) (held bool)
-	// LocalVictims lists the processes that this host would terminate for the locks on a resource.
-	LocalVictims(ino uint64) lockd.Victims
-	// ReadHistory returns the part of this host's lock history that matches q.
-	ReadHistory(q history.Query) (history.Result, error)
 }

@@ -16,11 +16,23 @@ import (
 
 // hostCaller makes RPCs to other hosts on behalf of local programs, for example to revoke a lock.
 type hostCaller struct {
-	replica *replica
-	roster  *roster
-
+	cfg         hostCallerConfig
 	idleClients idleClients
 }
+
+// hostCallerConfig configures a hostCaller. All fields are required.
+type hostCallerConfig struct {
+	// FindHost returns the ID of the member with the given name.
+	FindHost func(name string) (id string, isListed bool)
+	// Connect opens a new connection to the host with the given ID.
+	Connect func(ctx context.Context, id string) (*wire.Client, error)
+}
+
+func newHostCaller(cfg hostCallerConfig) *hostCaller { return &hostCaller{cfg: cfg} }
+
+// StopPooling closes the idle connections in the background. From then on, each connection is closed
+// when its call returns.
+func (hc *hostCaller) StopPooling() { hc.idleClients.close() }
 
 // A hostCall makes an RPC with the given context and client.
 type hostCall func(context.Context, clusterpb.ClusterClient) error
@@ -31,16 +43,16 @@ type hostCall func(context.Context, clusterpb.ClusterClient) error
 // The time until ctx's deadline is how long the host may stay silent. A distant host gets that time
 // for each round trip, so that it is not mistaken for a failed one.
 func (hc *hostCaller) callHost(ctx context.Context, name string, call hostCall) (err error) {
-	h, listed := hc.replica.view().HostByName(name)
-	if !listed {
+	id, isListed := hc.cfg.FindHost(name)
+	if !isListed {
 		return fmt.Errorf("host %s is not on the list of hosts", name)
 	}
 	ctx, cancel := applyDeadlineToSteps(ctx)
 	defer cancel()
 
-	c := hc.idleClients.take(h.ID)
+	c := hc.idleClients.take(id)
 	if c == nil {
-		if c, err = hc.roster.connect(ctx, h.ID); err != nil {
+		if c, err = hc.cfg.Connect(ctx, id); err != nil {
 			return err
 		}
 	}

@@ -12,9 +12,9 @@ import (
 )
 
 // History fetches the lock history of another host.
-func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
+func (hc *hostCaller) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
 	var x *clusterpb.HistoryAnswer
-	err = n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
+	err = hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		x, err = c.History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
 		return err
 	})
@@ -29,11 +29,11 @@ func (n *Node) History(ctx context.Context, host string, q history.Query) (a his
 }
 
 // History handles another host's request for this host's lock history.
-func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
-	if err := s.node.checkMember(ctx); err != nil {
+func (s *lockService) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
+	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	a, err := s.node.host.ReadHistory(history.Query{Since: time.Unix(0, req.SinceUnixNs), Path: req.Path})
+	a, err := s.host.ReadHistory(history.Query{Since: time.Unix(0, req.SinceUnixNs), Path: req.Path})
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 // ListHolders asks another host which of its processes hold a resource.
-func (n *Node) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+func (hc *hostCaller) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
 	var answer *clusterpb.ListHoldersAnswer
-	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
+	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.ListHolders(ctx, &clusterpb.ListHoldersRequest{Ino: ino})
 		return err
 	})
@@ -35,11 +35,11 @@ func (n *Node) ListHolders(ctx context.Context, host string, ino uint64) ([]lock
 }
 
 // ListHolders tells another member which processes on this host hold a resource.
-func (s *service) ListHolders(ctx context.Context, req *clusterpb.ListHoldersRequest) (*clusterpb.ListHoldersAnswer, error) {
-	if err := s.node.checkMember(ctx); err != nil {
+func (s *lockService) ListHolders(ctx context.Context, req *clusterpb.ListHoldersRequest) (*clusterpb.ListHoldersAnswer, error) {
+	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	locks, err := s.node.host.LocalHolders(ctx, req.Ino)
+	locks, err := s.host.LocalHolders(ctx, req.Ino)
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
@@ -52,9 +52,9 @@ func (s *service) ListHolders(ctx context.Context, req *clusterpb.ListHoldersReq
 }
 
 // FindWriter asks another host for its PW or EX lock on a resource. It returns nil if there is none.
-func (n *Node) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+func (hc *hostCaller) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
 	var answer *clusterpb.FindWriterAnswer
-	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
+	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriter(ctx, &clusterpb.FindWriterRequest{Ino: q.Ino, Session: q.Session, Index: q.Index})
 		return err
 	})
@@ -65,11 +65,11 @@ func (n *Node) FindWriter(ctx context.Context, host string, q lockd.WriterQuery)
 }
 
 // FindWriter tells another member about this host's PW or EX lock on a resource.
-func (s *service) FindWriter(ctx context.Context, req *clusterpb.FindWriterRequest) (*clusterpb.FindWriterAnswer, error) {
-	if err := s.node.checkMember(ctx); err != nil {
+func (s *lockService) FindWriter(ctx context.Context, req *clusterpb.FindWriterRequest) (*clusterpb.FindWriterAnswer, error) {
+	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	writer, err := s.node.host.LocalWriter(ctx, lockd.WriterQuery{Ino: req.Ino, Session: req.Session, Index: req.Index})
+	writer, err := s.host.LocalWriter(ctx, lockd.WriterQuery{Ino: req.Ino, Session: req.Session, Index: req.Index})
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
@@ -82,9 +82,9 @@ func (s *service) FindWriter(ctx context.Context, req *clusterpb.FindWriterReque
 }
 
 // FindWriters asks another host for its writers of many files.
-func (n *Node) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
+func (hc *hostCaller) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
 	var answer *clusterpb.FindWritersAnswer
-	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
+	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriters(ctx, &clusterpb.FindWritersRequest{Inos: q.Inos, Session: q.Session, Index: q.Index})
 		return err
 	})
@@ -100,11 +100,11 @@ func (n *Node) FindWriters(ctx context.Context, host string, q lockd.WritersQuer
 }
 
 // FindWriters tells another member about this host's writers of many files.
-func (s *service) FindWriters(ctx context.Context, req *clusterpb.FindWritersRequest) (*clusterpb.FindWritersAnswer, error) {
-	if err := s.node.checkMember(ctx); err != nil {
+func (s *lockService) FindWriters(ctx context.Context, req *clusterpb.FindWritersRequest) (*clusterpb.FindWritersAnswer, error) {
+	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	writers, err := s.node.host.LocalWriters(ctx, lockd.WritersQuery{Inos: req.Inos, Session: req.Session, Index: req.Index})
+	writers, err := s.host.LocalWriters(ctx, lockd.WritersQuery{Inos: req.Inos, Session: req.Session, Index: req.Index})
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
 	}

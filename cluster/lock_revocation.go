@@ -10,8 +10,8 @@ import (
 
 // RevokeLock revokes a lock held by a process on another host, and reports whether the process held
 // it.
-func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
-	err = n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) error {
+func (hc *hostCaller) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
+	err = hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
 			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.PseudoPID,
 			RangeOwner: r.RangeOwner, Reason: r.Reason, ReportId: r.ReportID,
@@ -23,12 +23,12 @@ func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) 
 }
 
 // RevokeLock revokes a local process's lock at the request of another member.
-func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockRequest) (*clusterpb.RevokeLockAnswer, error) {
-	if err := s.node.checkMember(ctx); err != nil {
+func (s *lockService) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockRequest) (*clusterpb.RevokeLockAnswer, error) {
+	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
 	lock := lockd.LockRef{Ino: req.Ino, Mode: queue.Mode(min(req.Mode, 255)), Token: req.Token}
-	return &clusterpb.RevokeLockAnswer{Held: s.node.host.RevokeLocal(lockd.Revocation{
+	return &clusterpb.RevokeLockAnswer{Held: s.host.RevokeLocal(lockd.Revocation{
 		LockRef: lock, PID: req.Pid, PseudoPID: req.Unseen, RangeOwner: req.RangeOwner,
 		Reason: req.Reason, ReportID: req.ReportId,
 	})}, nil

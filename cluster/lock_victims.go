@@ -9,9 +9,9 @@ import (
 )
 
 // FindVictims asks another host whom it would terminate if the locks on a resource were lost.
-func (n *Node) FindVictims(ctx context.Context, host string, ino uint64) (lockd.Victims, error) {
+func (hc *hostCaller) FindVictims(ctx context.Context, host string, ino uint64) (lockd.Victims, error) {
 	var answer *clusterpb.FindVictimsAnswer
-	err := n.hostCaller.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
+	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindVictims(ctx, &clusterpb.FindVictimsRequest{Ino: ino})
 		return err
 	})
@@ -26,11 +26,11 @@ func (n *Node) FindVictims(ctx context.Context, host string, ino uint64) (lockd.
 }
 
 // FindVictims tells another member whom this host would terminate.
-func (s *service) FindVictims(ctx context.Context, req *clusterpb.FindVictimsRequest) (*clusterpb.FindVictimsAnswer, error) {
-	if err := s.node.checkMember(ctx); err != nil {
+func (s *lockService) FindVictims(ctx context.Context, req *clusterpb.FindVictimsRequest) (*clusterpb.FindVictimsAnswer, error) {
+	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	victims := s.node.host.LocalVictims(req.Ino)
+	victims := s.host.LocalVictims(req.Ino)
 	answer := &clusterpb.FindVictimsAnswer{IsTerminating: victims.IsTerminating, TimeUnixNs: victims.Time.UnixNano()}
 	for _, p := range victims.Processes {
 		answer.Processes = append(answer.Processes, &clusterpb.FindVictimsAnswer_Process{Pid: p.PID, Comm: []byte(p.Comm), IsLost: p.IsLost})

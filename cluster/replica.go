@@ -110,3 +110,9 @@ func (r *replica) entriesAfter(index, last uint64) (list []Entry, err error) {
 // errCompacted is returned by Node.EntriesAfter if some entries in the range have been compacted
 // into a snapshot.
 var errCompacted = errors.New("a snapshot has replaced them")
+
+// findHostID returns the ID of the member with the given name.
+func (r *replica) findHostID(name string) (id string, isListed bool) {
+	h, isListed := r.view().HostByName(name)
+	return h.ID, isListed
+}

@@ -13,14 +13,21 @@ import (
 // service implements the gRPC service that other hosts call. Methods that are not in this file are
 // next to the code that makes the call or does the work.
 type service struct {
-	clusterpb.UnimplementedClusterServer
+	*lockService
+	unimplementedMethods
 	node *Node
+}
+
+// unimplementedMethods adds a level of embedding, so that the methods of lockService take precedence
+// over the generated stubs.
+type unimplementedMethods struct {
+	clusterpb.UnimplementedClusterServer
 }
 
 // serve starts the gRPC server for other hosts.
 func (n *Node) serve() {
 	n.rpc = n.roster.port.NewServer()
-	clusterpb.RegisterClusterServer(n.rpc, &service{node: n})
+	clusterpb.RegisterClusterServer(n.rpc, &service{lockService: newLockService(n.host, n.checkMember), node: n})
 	l := n.roster.port.Listen(wire.RPC)
 	n.goroutines.Go(func() { _ = n.rpc.Serve(l) }) // returns when Close stops the server
 }

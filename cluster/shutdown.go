@@ -38,7 +38,7 @@ func (n *Node) Close() error {
 	}
 
 	close(n.stop)
-	n.hostCaller.idleClients.close()
+	n.StopPooling()
 	if roster.gossip != nil {
 		if err := roster.gossip.Close(); err != nil {
 			n.log.Debug("gossip", "err", err)
