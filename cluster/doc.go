@@ -46,7 +46,7 @@
 //	announcer          asks the leader to admit this host      join_announcer.go
 //	leaver             asks the leader to remove a host        leave.go
 //	upgrader           raises the format level                 format_upgrade.go, format_level.go
-//	hostCaller         queries other hosts about their locks   host_calls.go, lock_*.go
+//	hostcall.Caller    queries other hosts about their locks   package hostcall
 //
 // The Node itself does the rest:
 //

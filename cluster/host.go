@@ -1,6 +1,9 @@
 package cluster
 
-import "github.com/lockfs/lockfs/cluster/internal/replication"
+import (
+	"github.com/lockfs/lockfs/cluster/internal/hostcall"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+)
 
 // Host is everything that a Node needs from this host's lock manager. It is implemented by
 // *lockd.Host.
@@ -8,7 +11,7 @@ type Host interface {
 	// The lock manager is notified of every state change.
 	replication.Host
 	// It answers the requests of other hosts.
-	lockServiceHost
+	hostcall.Host
 
 	// RenewLease extends the session's lease. The stamp argument is the timestamp that the Host
 	// passed to Node.Renew. The lease is measured from that time.

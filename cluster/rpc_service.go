@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/hostcall"
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -13,13 +14,13 @@ import (
 // service implements the gRPC service that other hosts call. Methods that are not in this file are
 // next to the code that makes the call or does the work.
 type service struct {
-	*lockService
+	*hostcall.Service
 	unimplementedMethods
 	node *Node
 }
 
-// unimplementedMethods adds a level of embedding, so that the methods of lockService take precedence
-// over the generated stubs.
+// unimplementedMethods adds a level of embedding, so that the methods of hostcall.Service take
+// precedence over the generated stubs.
 type unimplementedMethods struct {
 	clusterpb.UnimplementedClusterServer
 }
@@ -27,7 +28,7 @@ type unimplementedMethods struct {
 // serve starts the gRPC server for other hosts.
 func (n *Node) serve() {
 	n.rpc = n.roster.port.NewServer()
-	clusterpb.RegisterClusterServer(n.rpc, &service{lockService: newLockService(n.host, n.checkMember), node: n})
+	clusterpb.RegisterClusterServer(n.rpc, &service{Service: hostcall.NewService(n.host, n.checkMember), node: n})
 	l := n.roster.port.Listen(wire.RPC)
 	n.goroutines.Go(func() { _ = n.rpc.Serve(l) }) // returns when Close stops the server
 }

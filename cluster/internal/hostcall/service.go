@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"context"
@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
-// lockServiceHost is what a lockService needs from this host's lock manager.
-type lockServiceHost interface {
+// Host is what a Service needs from this host's lock manager.
+type Host interface {
 	// HoldsLock reports whether a process on this host holds the lock l.
 	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
 	// LocalHolders lists the locks that processes on this host hold on a resource.
@@ -26,15 +26,15 @@ type lockServiceHost interface {
 	ReadHistory(q history.Query) (history.Result, error)
 }
 
-// A lockService answers the RPCs of other hosts' callers. It implements that part of
+// A Service answers the RPCs of other hosts' callers. It implements that part of
 // clusterpb.ClusterServer.
-type lockService struct {
-	host        lockServiceHost
+type Service struct {
+	host        Host
 	checkMember func(context.Context) error
 }
 
-// newLockService returns a lockService that answers a request only if checkMember accepts its
+// NewService returns a Service that answers a request only if checkMember accepts its
 // context. Otherwise the caller gets the error of checkMember.
-func newLockService(host lockServiceHost, checkMember func(context.Context) error) *lockService {
-	return &lockService{host: host, checkMember: checkMember}
+func NewService(host Host, checkMember func(context.Context) error) *Service {
+	return &Service{host: host, checkMember: checkMember}
 }

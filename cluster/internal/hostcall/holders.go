@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 // ListHolders asks another host which of its processes hold a resource.
-func (hc *hostCaller) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+func (hc *Caller) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
 	var answer *clusterpb.ListHoldersAnswer
 	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.ListHolders(ctx, &clusterpb.ListHoldersRequest{Ino: ino})
@@ -35,7 +35,7 @@ func (hc *hostCaller) ListHolders(ctx context.Context, host string, ino uint64) 
 }
 
 // ListHolders tells another member which processes on this host hold a resource.
-func (s *lockService) ListHolders(ctx context.Context, req *clusterpb.ListHoldersRequest) (*clusterpb.ListHoldersAnswer, error) {
+func (s *Service) ListHolders(ctx context.Context, req *clusterpb.ListHoldersRequest) (*clusterpb.ListHoldersAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (s *lockService) ListHolders(ctx context.Context, req *clusterpb.ListHolder
 }
 
 // FindWriter asks another host for its PW or EX lock on a resource. It returns nil if there is none.
-func (hc *hostCaller) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+func (hc *Caller) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
 	var answer *clusterpb.FindWriterAnswer
 	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriter(ctx, &clusterpb.FindWriterRequest{Ino: q.Ino, Session: q.Session, Index: q.Index})
@@ -65,7 +65,7 @@ func (hc *hostCaller) FindWriter(ctx context.Context, host string, q lockd.Write
 }
 
 // FindWriter tells another member about this host's PW or EX lock on a resource.
-func (s *lockService) FindWriter(ctx context.Context, req *clusterpb.FindWriterRequest) (*clusterpb.FindWriterAnswer, error) {
+func (s *Service) FindWriter(ctx context.Context, req *clusterpb.FindWriterRequest) (*clusterpb.FindWriterAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (s *lockService) FindWriter(ctx context.Context, req *clusterpb.FindWriterR
 }
 
 // FindWriters asks another host for its writers of many files.
-func (hc *hostCaller) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
+func (hc *Caller) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
 	var answer *clusterpb.FindWritersAnswer
 	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriters(ctx, &clusterpb.FindWritersRequest{Inos: q.Inos, Session: q.Session, Index: q.Index})
@@ -100,7 +100,7 @@ func (hc *hostCaller) FindWriters(ctx context.Context, host string, q lockd.Writ
 }
 
 // FindWriters tells another member about this host's writers of many files.
-func (s *lockService) FindWriters(ctx context.Context, req *clusterpb.FindWritersRequest) (*clusterpb.FindWritersAnswer, error) {
+func (s *Service) FindWriters(ctx context.Context, req *clusterpb.FindWritersRequest) (*clusterpb.FindWritersAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // ConfirmLock asks another host whether one of its processes holds the lock l.
-func (hc *hostCaller) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (held bool, err error) {
+func (hc *Caller) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (held bool, err error) {
 	err = hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		a, err := c.ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
 		held = a.GetHeld()
@@ -22,7 +22,7 @@ func (hc *hostCaller) ConfirmLock(ctx context.Context, host string, l lockd.Lock
 }
 
 // ConfirmLock tells another member whether a process on this host holds a given lock.
-func (s *lockService) ConfirmLock(ctx context.Context, req *clusterpb.ConfirmLockRequest) (*clusterpb.ConfirmLockAnswer, error) {
+func (s *Service) ConfirmLock(ctx context.Context, req *clusterpb.ConfirmLockRequest) (*clusterpb.ConfirmLockAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 
 // RevokeLock revokes a lock held by a process on another host, and reports whether the process held
 // it.
-func (hc *hostCaller) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
+func (hc *Caller) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
 	err = hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
 			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.PseudoPID,
@@ -23,7 +23,7 @@ func (hc *hostCaller) RevokeLock(ctx context.Context, host string, r lockd.Revoc
 }
 
 // RevokeLock revokes a local process's lock at the request of another member.
-func (s *lockService) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockRequest) (*clusterpb.RevokeLockAnswer, error) {
+func (s *Service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockRequest) (*clusterpb.RevokeLockAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}

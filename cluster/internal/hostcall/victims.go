@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 )
 
 // FindVictims asks another host whom it would terminate if the locks on a resource were lost.
-func (hc *hostCaller) FindVictims(ctx context.Context, host string, ino uint64) (lockd.Victims, error) {
+func (hc *Caller) FindVictims(ctx context.Context, host string, ino uint64) (lockd.Victims, error) {
 	var answer *clusterpb.FindVictimsAnswer
 	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindVictims(ctx, &clusterpb.FindVictimsRequest{Ino: ino})
@@ -26,7 +26,7 @@ func (hc *hostCaller) FindVictims(ctx context.Context, host string, ino uint64) 
 }
 
 // FindVictims tells another member whom this host would terminate.
-func (s *lockService) FindVictims(ctx context.Context, req *clusterpb.FindVictimsRequest) (*clusterpb.FindVictimsAnswer, error) {
+func (s *Service) FindVictims(ctx context.Context, req *clusterpb.FindVictimsRequest) (*clusterpb.FindVictimsAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"cmp"
@@ -14,35 +14,37 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// hostCaller makes RPCs to other hosts on behalf of local programs, for example to revoke a lock.
-type hostCaller struct {
-	cfg         hostCallerConfig
+// A Caller makes RPCs to other hosts on behalf of local programs, for example to revoke a lock. It
+// is safe for concurrent use.
+type Caller struct {
+	cfg         Config
 	idleClients idleClients
 }
 
-// hostCallerConfig configures a hostCaller. All fields are required.
-type hostCallerConfig struct {
+// Config configures a Caller. All fields are required.
+type Config struct {
 	// FindHost returns the ID of the member with the given name.
 	FindHost func(name string) (id string, isListed bool)
 	// Connect opens a new connection to the host with the given ID.
 	Connect func(ctx context.Context, id string) (*wire.Client, error)
 }
 
-func newHostCaller(cfg hostCallerConfig) *hostCaller { return &hostCaller{cfg: cfg} }
+// NewCaller returns a Caller that has no connections yet.
+func NewCaller(cfg Config) *Caller { return &Caller{cfg: cfg} }
 
-// StopPooling closes the idle connections in the background. From then on, each connection is closed
-// when its call returns.
-func (hc *hostCaller) StopPooling() { hc.idleClients.close() }
+// StopPooling closes the idle connections in the background. From then on, each connection is
+// closed when its call returns.
+func (hc *Caller) StopPooling() { hc.idleClients.close() }
 
-// A hostCall makes an RPC with the given context and client.
-type hostCall func(context.Context, clusterpb.ClusterClient) error
+// An rpc makes one call with the given context and client.
+type rpc func(context.Context, clusterpb.ClusterClient) error
 
 // callHost connects to the named host and makes a call. RPCs tend to come in bursts, for example one
 // per revoked lock, so the connection is kept briefly for reuse.
 //
 // The time until ctx's deadline is how long the host may stay silent. A distant host gets that time
 // for each round trip, so that it is not mistaken for a failed one.
-func (hc *hostCaller) callHost(ctx context.Context, name string, call hostCall) (err error) {
+func (hc *Caller) callHost(ctx context.Context, name string, call rpc) (err error) {
 	id, isListed := hc.cfg.FindHost(name)
 	if !isListed {
 		return fmt.Errorf("host %s is not on the list of hosts", name)

@@ -1,4 +1,4 @@
-package cluster
+package hostcall
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // History fetches the lock history of another host.
-func (hc *hostCaller) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
+func (hc *Caller) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
 	var x *clusterpb.HistoryAnswer
 	err = hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		x, err = c.History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
@@ -29,7 +29,7 @@ func (hc *hostCaller) History(ctx context.Context, host string, q history.Query)
 }
 
 // History handles another host's request for this host's lock history.
-func (s *lockService) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
+func (s *Service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
 	}
