@@ -38,11 +38,11 @@ func (noLocks) LocalWriters(_ context.Context, q lockd.WritersQuery) ([]lockd.Wr
 	return make([]lockd.Writer, len(q.Inos)), nil
 }
 
-func (noLocks) LocalWriter(context.Context, lockd.WriterQuery) (*lockd.LockInfo, error) {
+func (noLocks) LocalWriter(context.Context, lockd.WriterQuery) (*lockd.LockSummary, error) {
 	return nil, nil
 }
 
-func (noLocks) LocalHolders(context.Context, uint64) ([]lockd.LockInfo, error) { return nil, nil }
+func (noLocks) LocalHolders(context.Context, uint64) ([]lockd.LockSummary, error) { return nil, nil }
 
 // testHost is a Host that records the notifications it receives.
 type testHost struct {

@@ -5,6 +5,8 @@ package lockd
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -15,6 +17,7 @@ import (
 )
 
 const (
+	// holderQueryTimeout is how long a host may take to answer.
 	holderQueryTimeout = 500 * time.Millisecond
 	// holderAnswerTime is how long an answer stays in use. A program that has listed the locks then
 	// reads or revokes them by name, and must find them again until their reports arrive.
@@ -23,19 +26,39 @@ const (
 	// delays only one of a series of questions.
 	silentHostTime = 5 * time.Second
 
-	maxHostsAsked      = 8  // about one resource
-	maxHolderQueries   = 16 // in flight, because each one needs a connection
-	maxHoldersAnswered = 64 // by one host
-	maxHolderRounds    = 3  // how often a question follows a lock that has moved to another host
+	maxHostsAsked    = 8  // about one resource
+	maxHolderQueries = 16 // in flight, because each one needs a connection
+	maxHolderRounds  = 3  // how often a question follows a lock that has moved to another host
 )
 
-// holderQueries asks other hosts for their holders, and keeps the answers briefly. Its methods do
-// not need core.mu.
+var (
+	errNoTurn     = errors.New("too many queries are in flight")
+	errSilentHost = errors.New("the host has recently failed to answer")
+)
+
+// Peers calls other hosts. It is a part of lockd.Log.
+type Peers interface {
+	ListHolders(ctx context.Context, host string, ino uint64) ([]LockSummary, error)
+	FindWriter(ctx context.Context, host string, q WriterQuery) (*LockSummary, error)
+}
+
+// holderQueriesConfig configures a holderQueries. All fields are required.
+type holderQueriesConfig struct {
+	Peers   Peers
+	View    func() *state.View // returns the current state
+	Session func() uint64      // returns this host's session, or 0
+	Now     func() int64
+	Logger  *slog.Logger
+	// CrowdSize limits how many of a resource's reports and orphan locks are examined.
+	CrowdSize int
+}
+
+// A holderQueries asks other hosts for their holders, and keeps the answers briefly. It is safe for
+// concurrent use. A method that takes a park function calls it before each wait for another host.
 type holderQueries struct {
-	*core
-	session *session
-	turns   chan struct{} // semaphore of size maxHolderQueries
-	shown   *shownWriters
+	cfg   holderQueriesConfig
+	turns chan struct{} // semaphore of size maxHolderQueries
+	shown *shownWriters
 
 	answersMu   sync.Mutex
 	answers     map[uint64]holderAnswer // by resource
@@ -46,15 +69,15 @@ type holderQueries struct {
 
 // holderAnswer is what the other hosts have said about one resource.
 type holderAnswer struct {
-	locks     []LockInfo
+	locks     []ListedLock
 	askedAt   int64
 	expiresAt int64
 }
 
-func newHolderQueries(c *core, s *session) *holderQueries {
+// newHolderQueries returns a holderQueries that has no answers yet.
+func newHolderQueries(cfg holderQueriesConfig) *holderQueries {
 	return &holderQueries{
-		core:        c,
-		session:     s,
+		cfg:         cfg,
 		turns:       make(chan struct{}, maxHolderQueries),
 		shown:       newShownWriters(),
 		answers:     make(map[uint64]holderAnswer),
@@ -63,7 +86,9 @@ func newHolderQueries(c *core, s *session) *holderQueries {
 	}
 }
 
-func (q *holderQueries) ask(c *Call, ino uint64) {
+// Ask asks the hosts that may have unreported locks on a resource, and keeps their answers for
+// [holderQueries.UnreportedLocks].
+func (q *holderQueries) Ask(park func(), ino uint64) {
 	var asked []uint64
 	for range maxHolderRounds {
 		sessions := q.sessionsToAsk(ino)
@@ -72,9 +97,9 @@ func (q *holderQueries) ask(c *Call, ino uint64) {
 		}
 		asked = sessions
 
-		c.ParkOnce()
+		park()
 		askedAt := q.cfg.Now()
-		answers := make([][]LockInfo, len(sessions))
+		answers := make([][]ListedLock, len(sessions))
 		var queries sync.WaitGroup
 		for i, session := range sessions {
 			queries.Go(func() { answers[i] = q.askSession(session, ino) })
@@ -85,33 +110,37 @@ func (q *holderQueries) ask(c *Call, ino uint64) {
 			locks[i].Flags &^= refusableFlag // listings do not show it
 		}
 		q.keepAnswer(ino, locks, askedAt)
-		if len(q.unreportedLocks(q.View(), ino)) > 0 {
+		if len(q.UnreportedLocks(q.cfg.View(), ino)) > 0 {
 			return
 		}
 	}
 }
 
-// findRemoteHolders asks the other hosts in turn, whatever they have reported, and returns the first
+// FindRemoteHolders asks the other hosts in turn, whatever they have reported, and returns the first
 // answer that names a holder.
-func (q *holderQueries) findRemoteHolders(ino uint64) []LockInfo {
-	for _, session := range q.sessionsWithHostLock(q.View(), ino) {
-		if locks := q.askSession(session, ino); len(locks) > 0 {
-			return locks
+func (q *holderQueries) FindRemoteHolders(ino uint64) (holders []LockSummary) {
+	for _, session := range q.sessionsWithHostLock(q.cfg.View(), ino) {
+		for _, l := range q.askSession(session, ino) {
+			holders = append(holders, l.LockSummary)
+		}
+		if len(holders) > 0 {
+			return holders
 		}
 	}
 	return nil
 }
 
-// awaitSessions implements Host.AwaitHostsWithLock.
-func (q *holderQueries) awaitSessions(c *Call, ino uint64) bool {
-	v := q.View()
+// AwaitSessions waits until the hosts that could grant a resource from their caches have applied
+// every entry that this host has. It returns false if one of them does not answer in time.
+func (q *holderQueries) AwaitSessions(park func(), ino uint64) bool {
+	v := q.cfg.View()
 	for x := range v.HostLocks(ino) {
-		if x.Session == state.OrphanHolder || x.Session == q.session.loadID() || x.Mode <= queue.NL {
+		if x.Session == state.OrphanHolder || x.Session == q.cfg.Session() || x.Mode <= queue.NL {
 			continue
 		}
-		c.ParkOnce()
+		park()
 		err := q.callSession(x.Session, func(ctx context.Context) error {
-			_, err := q.cfg.Log.FindWriter(ctx, v.HostOf(x.Session), WriterQuery{Ino: ino, Session: x.Session, Index: v.Index()})
+			_, err := q.cfg.Peers.FindWriter(ctx, v.HostOf(x.Session), WriterQuery{Ino: ino, Session: x.Session, Index: v.Index()})
 			return err
 		})
 		if err != nil {
@@ -129,7 +158,7 @@ func (q *holderQueries) sessionsWithHostLock(v *state.View, ino uint64) (session
 		return nil
 	}
 	for x := range v.HostLocks(ino) {
-		isOtherHost := x.Session != state.OrphanHolder && x.Session != q.session.loadID()
+		isOtherHost := x.Session != state.OrphanHolder && x.Session != q.cfg.Session()
 		mayBeIntent := n.Dir && x.Mode <= queue.CW
 		if isOtherHost && x.Mode > queue.NL && !mayBeIntent && !q.hasFailedWithin(x.Session, silentHostTime) {
 			sessions = append(sessions, x.Session)
@@ -144,30 +173,29 @@ func (q *holderQueries) sessionsWithHostLock(v *state.View, ino uint64) (session
 // sessionsToAsk returns the other sessions that have a host lock on the resource, but have reported
 // no holder. It adds those that have just named one, because it may have left since.
 func (q *holderQueries) sessionsToAsk(ino uint64) []uint64 {
-	v := q.View()
+	v := q.cfg.View()
 	sessions := q.sessionsWithHostLock(v, ino)
 	if len(sessions) == 0 || len(q.answeredLocks(ino)) > 0 {
 		return sessions
 	}
-	known := knownGrants(v, ino)
+	known := q.knownGrants(v, ino)
 	return slices.DeleteFunc(sessions, func(session uint64) bool {
 		return slices.ContainsFunc(known, func(g knownGrant) bool { return g.session == session })
 	})
 }
 
-func (q *holderQueries) askSession(session, ino uint64) (locks []LockInfo) {
-	host := q.View().HostOf(session)
+func (q *holderQueries) askSession(session, ino uint64) (locks []ListedLock) {
+	host := q.cfg.View().HostOf(session)
+	var answer []LockSummary
 	err := q.callSession(session, func(ctx context.Context) (err error) {
-		locks, err = q.cfg.Log.ListHolders(ctx, host, ino)
+		answer, err = q.cfg.Peers.ListHolders(ctx, host, ino)
 		return err
 	})
 	if err != nil {
 		return nil
 	}
-	for i := range locks {
-		locks[i].Ino = ino
-		locks[i].Host = host
-		locks[i].session = session
+	for _, l := range answer {
+		locks = append(locks, ListedLock{LockSummary: l, Ino: ino, Host: host, Session: session})
 	}
 	return locks
 }
@@ -178,14 +206,14 @@ func (q *holderQueries) callSession(session uint64, call func(context.Context) e
 	case q.turns <- struct{}{}:
 		defer func() { <-q.turns }()
 	case <-time.After(holderQueryTimeout):
-		return ErrTimeout
+		return errNoTurn
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
 	defer cancel()
 	err := call(ctx)
 	if err != nil {
-		q.log.Debug("cannot ask for the holders of a lock", "host", q.View().HostOf(session), "err", err)
+		q.cfg.Logger.Debug("cannot ask for the holders of a lock", "host", q.cfg.View().HostOf(session), "err", err)
 		q.noteSilence(session)
 	}
 	return err
@@ -205,7 +233,7 @@ func (q *holderQueries) hasFailedWithin(session uint64, d time.Duration) bool {
 }
 
 // keepAnswer stores an answer, unless a later question has been answered first.
-func (q *holderQueries) keepAnswer(ino uint64, locks []LockInfo, askedAt int64) {
+func (q *holderQueries) keepAnswer(ino uint64, locks []ListedLock, askedAt int64) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	now := q.cfg.Now()
@@ -226,7 +254,7 @@ func (q *holderQueries) prune(now int64) {
 	q.prunedAt = now
 }
 
-func (q *holderQueries) answeredLocks(ino uint64) []LockInfo {
+func (q *holderQueries) answeredLocks(ino uint64) []ListedLock {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	if answer, ok := q.answers[ino]; ok && q.cfg.Now() < answer.expiresAt {
@@ -235,23 +263,23 @@ func (q *holderQueries) answeredLocks(ino uint64) []LockInfo {
 	return nil
 }
 
-// unreportedLocks returns the locks of the last answer that v neither has nor contradicts. A listing
+// UnreportedLocks returns the locks of the last answer that v neither has nor contradicts. A listing
 // thus never shows a lock twice, or next to one that excludes it.
-func (q *holderQueries) unreportedLocks(v *state.View, ino uint64) (locks []LockInfo) {
+func (q *holderQueries) UnreportedLocks(v *state.View, ino uint64) (locks []ListedLock) {
 	answered := q.answeredLocks(ino)
 	if len(answered) == 0 {
 		return nil
 	}
-	known := knownGrants(v, ino)
+	known := q.knownGrants(v, ino)
 	unmatched := slices.Clone(known)
 	for _, l := range answered {
 		// Readers can share a token, but like the answer, their reports come oldest first.
-		if i := slices.Index(unmatched, knownGrant{l.session, l.Mode, l.Token}); i >= 0 {
+		if i := slices.Index(unmatched, knownGrant{l.Session, l.Mode, l.Token}); i >= 0 {
 			unmatched = slices.Delete(unmatched, i, i+1)
 			continue
 		}
 		isExcluded := slices.ContainsFunc(known, func(g knownGrant) bool { return !queue.Compatible(g.mode, l.Mode) })
-		if !isExcluded && v.HostLock(ino, l.session).Covers(l.Mode) {
+		if !isExcluded && v.HostLock(ino, l.Session).Covers(l.Mode) {
 			locks = append(locks, l)
 		}
 	}
@@ -266,14 +294,14 @@ type knownGrant struct {
 }
 
 // knownGrants returns a resource's reported and orphan locks. In a crowd, it returns only some.
-func knownGrants(v *state.View, ino uint64) (grants []knownGrant) {
-	for r := range v.HeldReports(ino, CrowdSize) {
+func (q *holderQueries) knownGrants(v *state.View, ino uint64) (grants []knownGrant) {
+	for r := range v.HeldReports(ino, q.cfg.CrowdSize) {
 		if r.Mode > queue.NL && !isReleased(v, r) {
 			grants = append(grants, knownGrant{r.Session, r.Mode, r.Token})
 		}
 	}
 	for p := range v.OrphanLocks(ino) {
-		if len(grants) >= CrowdSize {
+		if len(grants) >= q.cfg.CrowdSize {
 			break
 		}
 		grants = append(grants, knownGrant{state.OrphanHolder, p.Mode, p.Token})

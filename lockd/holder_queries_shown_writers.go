@@ -13,47 +13,46 @@ package lockd
 
 import (
 	"maps"
-	"slices"
 	"sync"
 
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // ShownWriter is the latest PW or EX lock that this host has shown in a resource's status. The zero
-// value means none. It is part of a [Handover].
+// value means none. It is part of a handover.
 type ShownWriter struct {
 	Token    uint64
 	HasEnded bool // a later status had no writer
 	UsedAt   int64
 
-	unreported *LockInfo // the lock, if it is known only from its host's answer
+	unreported *ListedLock // the lock, if it is known only from its host's answer
 }
 
-// outdates reports whether a listing of the writer with this token would go back.
-func (s ShownWriter) outdates(token uint64) bool {
+// Outdates reports whether a listing of the writer with this token would go back.
+func (s ShownWriter) Outdates(token uint64) bool {
 	return token < s.Token || (token == s.Token && s.HasEnded)
 }
 
 // hasOutdatedReport reports whether v has a report that s outdates.
-func (s ShownWriter) hasOutdatedReport(v *state.View, ino uint64) bool {
-	for r := range v.HeldReports(ino, CrowdSize) {
-		if r.Mode.Writes() && s.outdates(r.Token) {
+func (s ShownWriter) hasOutdatedReport(v *state.View, ino uint64, crowdSize int) bool {
+	for r := range v.HeldReports(ino, crowdSize) {
+		if r.Mode.Writes() && s.Outdates(r.Token) {
 			return true
 		}
 	}
 	return false
 }
 
-// inPlaceOf returns the shown writer if it has followed the listed one under the same host lock, and
+// InPlaceOf returns the shown writer if it has followed the listed one under the same host lock, and
 // may still be held. Otherwise it returns nil.
-func (s ShownWriter) inPlaceOf(v *state.View, listed *LockInfo) *LockInfo {
+func (s ShownWriter) InPlaceOf(v *state.View, listed *ListedLock) *ListedLock {
 	if s.unreported == nil || s.HasEnded {
 		return nil
 	}
 	for x := range v.HostLocks(listed.Ino) {
-		if x.Session == listed.session && x.Mode.Writes() && x.Token(v.TokenBase()) <= s.Token {
+		if x.Session == listed.Session && x.Mode.Writes() && x.Token(v.TokenBase()) <= s.Token {
 			successor := *s.unreported
-			successor.session = listed.session
+			successor.Session = listed.Session
 			return &successor
 		}
 	}
@@ -79,7 +78,7 @@ func (w *shownWriters) find(ino uint64) ShownWriter {
 
 // note records that a status shows the given writer, or none if that is nil. That status began when
 // find returned before, so it cannot overrule what a concurrent one has shown since.
-func (w *shownWriters) note(ino uint64, before ShownWriter, writer *LockInfo, now int64) {
+func (w *shownWriters) note(ino uint64, before ShownWriter, writer *ListedLock, isUnreported bool, now int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	latest := w.byResource[ino]
@@ -87,7 +86,7 @@ func (w *shownWriters) note(ino uint64, before ShownWriter, writer *LockInfo, no
 	switch {
 	case writer != nil && writer.Token > latest.Token:
 		latest = ShownWriter{Token: writer.Token}
-		if !writer.IsLocal && !writer.IsOrphan() && !writer.IsMember() && writer.reportID == 0 {
+		if isUnreported {
 			latest.unreported = new(*writer)
 		}
 	case latest.Token == 0, !isUnchanged:
@@ -101,86 +100,53 @@ func (w *shownWriters) note(ino uint64, before ShownWriter, writer *LockInfo, no
 
 // prune forgets the writers that nobody asks about, unless an outdated report is left. A stalled
 // host's reports last as long as its session.
-func (w *shownWriters) prune(v *state.View, now int64) {
+func (w *shownWriters) prune(v *state.View, now int64, crowdSize int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now-w.prunedAt < int64(authorshipTime) {
 		return
 	}
 	maps.DeleteFunc(w.byResource, func(ino uint64, s ShownWriter) bool {
-		return now-s.UsedAt >= int64(authorshipTime) && !s.hasOutdatedReport(v, ino)
+		return now-s.UsedAt >= int64(authorshipTime) && !s.hasOutdatedReport(v, ino, crowdSize)
 	})
 	w.prunedAt = now
 }
 
-func (w *shownWriters) exportTo(x *Handover) {
+func (w *shownWriters) export() map[uint64]ShownWriter {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	x.ShownWriters = maps.Clone(w.byResource)
+	return maps.Clone(w.byResource)
 }
 
-func (w *shownWriters) importFrom(x *Handover) {
+func (w *shownWriters) importFrom(shown map[uint64]ShownWriter) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	maps.Copy(w.byResource, x.ShownWriters)
+	maps.Copy(w.byResource, shown)
 }
 
-func (q *holderQueries) shownWriter(ino uint64) ShownWriter { return q.shown.find(ino) }
+// ShownWriter returns the latest writer that this host has shown for a resource.
+func (q *holderQueries) ShownWriter(ino uint64) ShownWriter { return q.shown.find(ino) }
 
-// replaceFormerWriters removes the locks of other hosts that shown outdates. If that leaves no
-// writer, it adds the one that their host has instead. It asks that host only if mayAsk is set.
-func (q *holderQueries) replaceFormerWriters(c *Call, v *state.View, n *state.Node, holders []*LockInfo, shown ShownWriter, mayAsk bool) []*LockInfo {
-	isFormer := func(l *LockInfo) bool { return isWriter(l) && l.session != 0 && shown.outdates(l.Token) }
-	i := slices.IndexFunc(holders, isFormer)
-	if i < 0 {
-		return holders
-	}
-
-	former := holders[i]
-	holders = slices.DeleteFunc(holders, isFormer)
-	if slices.ContainsFunc(holders, isWriter) {
-		return holders
-	}
-
-	var successor *LockInfo
-	if mayAsk {
-		c.ParkOnce()
-		successor = q.askForSuccessor(v, n, former, shown)
-	} else {
-		successor = shown.inPlaceOf(v, former)
-	}
-	if successor == nil {
-		return holders
-	}
-	return slices.Insert(holders, i, successor)
-}
-
-// askForSuccessor returns the writer on the host of a lock that shown outdates, or nil. That may be
-// the same lock after all, because a status can also miss a lock that is held.
-func (q *holderQueries) askForSuccessor(v *state.View, n *state.Node, former *LockInfo, shown ShownWriter) *LockInfo {
+// AskForSuccessor returns the writer on the host of a lock that shown outdates, or nil. That may be
+// former itself after all, because a status can also miss a lock that is held.
+func (q *holderQueries) AskForSuccessor(v *state.View, n *state.Node, former *ListedLock, shown ShownWriter) *ListedLock {
 	writer, err := q.askForWriter(v, n, *former)
 	switch {
 	case err != nil:
-		return shown.inPlaceOf(v, former)
+		return shown.InPlaceOf(v, former)
 	case writer == nil:
 		return nil
 	case writer.Token == former.Token:
 		return former
 	}
-	writer.Ino = n.Ino
-	writer.Host = former.Host
 	return writer
 }
 
-// noteShownWriter records the writer among the holders that a status shows.
-func (q *holderQueries) noteShownWriter(v *state.View, ino uint64, holders []*LockInfo, before ShownWriter) {
-	var writer *LockInfo
-	if i := slices.IndexFunc(holders, isWriter); i >= 0 {
-		writer = holders[i]
-	}
+// NoteShownWriter records that a status shows the given writer, or none if that is nil. That status
+// began when [holderQueries.ShownWriter] returned before. If isUnreported is set, the writer is kept,
+// so that it can be shown while its host does not answer.
+func (q *holderQueries) NoteShownWriter(v *state.View, ino uint64, before ShownWriter, writer *ListedLock, isUnreported bool) {
 	now := q.cfg.Now()
-	q.shown.note(ino, before, writer, now)
-	q.shown.prune(v, now)
+	q.shown.note(ino, before, writer, isUnreported, now)
+	q.shown.prune(v, now, q.cfg.CrowdSize)
 }
-
-func isWriter(l *LockInfo) bool { return l.Mode.Writes() }

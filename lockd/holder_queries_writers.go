@@ -43,7 +43,7 @@ type WriterQuery struct {
 }
 
 // Authorship says whether one generation of a value was committed during one lock. That never
-// changes, so a steady leader's host is asked only once. It is part of a [Handover].
+// changes, so a steady leader's host is asked only once. It is part of a handover.
 type Authorship struct {
 	Token      uint64
 	Generation uint64
@@ -51,9 +51,10 @@ type Authorship struct {
 	UsedAt     int64
 }
 
-// checkWriter returns the lock to list in place of another host's writer, or nil for none, and
-// whether n's value in v was committed during that lock.
-func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockInfo, isSync bool) (writer *LockInfo, isAuthor bool) {
+// CheckWriter returns the lock to list in place of another host's writer, or nil for none, and
+// whether n's value in v was committed during that lock. It returns listed itself if that lock
+// stays. It may wait for the writer's host.
+func (q *holderQueries) CheckWriter(v *state.View, n *state.Node, listed *ListedLock, isSync bool) (writer *ListedLock, isAuthor bool) {
 	if known, ok := q.findAuthorship(n, listed.Token, isSync); ok {
 		return listed, known.IsAuthor
 	}
@@ -63,29 +64,27 @@ func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockIn
 	case err != nil:
 		known, _ := q.findAuthorship(n, listed.Token, isSync) // another caller may have had an answer
 		return listed, known.IsAuthor
-	case writer == nil && listed.reportID != 0 && listed.Flags&queue.Persistent == 0:
+	case writer == nil && listed.IsReported && listed.Flags&queue.Persistent == 0:
 		return nil, false
 	case writer == nil:
 		// The lock is becoming an orphan, or its host has only just named it. Without it, a key that
 		// changes hands quickly would look free.
 		return listed, false
 	case writer.Token == listed.Token:
-		return listed, writer.hasCommitIn(n)
+		return listed, writer.HasCommitIn(n)
 	}
-	writer.Ino = n.Ino
-	writer.Host = listed.Host
-	return writer, writer.hasCommitIn(n)
+	return writer, writer.HasCommitIn(n)
 }
 
 // askForWriter waits for fetchWriter as long as for any other query. A later answer serves the next
 // caller.
-func (q *holderQueries) askForWriter(v *state.View, n *state.Node, listed LockInfo) (*LockInfo, error) {
-	if q.hasFailedWithin(listed.session, writerRetryTime) {
-		return nil, ErrHostUnreachable
+func (q *holderQueries) askForWriter(v *state.View, n *state.Node, listed ListedLock) (*ListedLock, error) {
+	if q.hasFailedWithin(listed.Session, writerRetryTime) {
+		return nil, errSilentHost
 	}
 
-	var writer *LockInfo
-	err := q.callSession(listed.session, func(ctx context.Context) error {
+	var writer *ListedLock
+	err := q.callSession(listed.Session, func(ctx context.Context) error {
 		answered := make(chan error, 1)
 		go func() {
 			var err error
@@ -106,14 +105,15 @@ func (q *holderQueries) askForWriter(v *state.View, n *state.Node, listed LockIn
 }
 
 // fetchWriter asks the host of a listed lock for its writer, and keeps the Authorship.
-func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *LockInfo) (*LockInfo, error) {
+func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *ListedLock) (*ListedLock, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), writerQueryTime)
 	defer cancel()
-	writer, err := q.cfg.Log.FindWriter(ctx, listed.Host, WriterQuery{Ino: n.Ino, Session: listed.session, Index: v.Index()})
-	if writer != nil {
-		q.keepAuthorship(n.Ino, Authorship{Token: writer.Token, Generation: n.Generation, IsAuthor: writer.hasCommitIn(n)})
+	answer, err := q.cfg.Peers.FindWriter(ctx, listed.Host, WriterQuery{Ino: n.Ino, Session: listed.Session, Index: v.Index()})
+	if answer == nil {
+		return nil, err
 	}
-	return writer, err
+	q.keepAuthorship(n.Ino, Authorship{Token: answer.Token, Generation: n.Generation, IsAuthor: answer.HasCommitIn(n)})
+	return &ListedLock{LockSummary: *answer, Ino: n.Ino, Host: listed.Host}, err
 }
 
 func (q *holderQueries) findAuthorship(n *state.Node, token uint64, isSync bool) (a Authorship, ok bool) {
@@ -137,18 +137,19 @@ func (q *holderQueries) keepAuthorship(ino uint64, a Authorship) {
 	q.authorships[ino] = a
 }
 
-// exportTo hands over the shown writers and the authorships. The next daemon needs the latter because
-// it serves its mounts before it can call other hosts.
-func (q *holderQueries) exportTo(x *Handover) {
-	q.shown.exportTo(x)
+// Export returns the authorships and the shown writers for a reload, both by resource. The next
+// daemon needs the authorships because it serves its mounts before it can call other hosts.
+func (q *holderQueries) Export() (map[uint64]Authorship, map[uint64]ShownWriter) {
+	shown := q.shown.export()
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
-	x.Authorships = maps.Clone(q.authorships)
+	return maps.Clone(q.authorships), shown
 }
 
-func (q *holderQueries) importFrom(x *Handover) {
-	q.shown.importFrom(x)
+// Import adds what the previous daemon's Export has returned.
+func (q *holderQueries) Import(authorships map[uint64]Authorship, shown map[uint64]ShownWriter) {
+	q.shown.importFrom(shown)
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
-	maps.Copy(q.authorships, x.Authorships)
+	maps.Copy(q.authorships, authorships)
 }

@@ -172,7 +172,7 @@ func (h *Host) Export() Handover {
 	h.reporter.exportTo(&x)
 	h.threads.exportTo(&x)
 	h.deadlocks.exportTo(&x)
-	h.holderQueries.exportTo(&x)
+	x.Authorships, x.ShownWriters = h.holderQueries.Export()
 	h.drain.exportTo(&x)
 
 	for t := range h.table.AllLocks() {

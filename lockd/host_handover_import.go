@@ -66,7 +66,7 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	h.reporter.importFrom(&x)
 	h.threads.importFrom(&x)
 	h.deadlocks.importFrom(&x)
-	h.holderQueries.importFrom(&x)
+	h.holderQueries.Import(x.Authorships, x.ShownWriters)
 	h.members.Import(x.Members)
 	h.ranges.importFrom(&x)
 	h.drain.importFrom(&x)

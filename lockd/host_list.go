@@ -50,7 +50,7 @@ func (h *Host) EachLockMode(ino uint64, f func(mode, wanted queue.Mode, token ui
 			f(queue.None, queue.None, x.Token(v.TokenBase()))
 		}
 	}
-	for _, l := range h.holderQueries.unreportedLocks(v, ino) {
+	for _, l := range h.holderQueries.UnreportedLocks(v, ino) {
 		f(l.Mode, queue.None, l.Token)
 	}
 	for p := range v.OrphanLocks(ino) {

@@ -10,25 +10,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
+// maxHoldersAnswered limits the locks in the answer of one host.
+const maxHoldersAnswered = 64
+
 // AskForHolders asks the hosts that may have unreported locks on a resource, so that [Lister.Locks]
 // and [Host.EachLockMode] include those locks. For a host that does not answer in time, they go
 // by its reports alone.
 func (h *Host) AskForHolders(c *Call, ino uint64) {
 	if h.CheckLease() == nil {
-		h.holderQueries.ask(c, ino)
+		h.holderQueries.Ask(c.ParkOnce, ino)
 	}
 }
 
 // AwaitHostsWithLock waits until the hosts that could grant a resource from their caches have applied
 // every entry that this host has. It returns false if one of them does not answer in time.
 func (h *Host) AwaitHostsWithLock(c *Call, ino uint64) bool {
-	return h.holderQueries.awaitSessions(c, ino)
+	return h.holderQueries.AwaitSessions(c.ParkOnce, ino)
 }
 
 // LocalHolders answers another host's AskForHolders, oldest lock first. It omits persistent locks,
 // which the replicated state has from the start. Like the reports, it includes a lost lock that
 // excludes others until its holder has stopped.
-func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error) {
+func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockSummary, error) {
 	if err := h.awaitCloses(ctx, ino); err != nil {
 		return nil, err
 	}
@@ -55,26 +58,24 @@ func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error)
 	h.unlock()
 
 	answer := h.describeForOtherHost(infos)
-	slices.SortStableFunc(answer, func(a, b LockInfo) int { return a.Since.Compare(b.Since) })
+	slices.SortStableFunc(answer, func(a, b LockSummary) int { return a.Since.Compare(b.Since) })
 	return answer, nil
 }
 
 // describeForOtherHost adds the processes to local locks, and keeps only what an answer carries.
-func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
+func (h *Host) describeForOtherHost(infos []LockInfo) []LockSummary {
 	lister := h.NewLister()
 	lister.addProcesses(infos)
-	answer := make([]LockInfo, len(infos))
+	answer := make([]LockSummary, len(infos))
 	for i, l := range infos {
-		answer[i] = LockInfo{
-			Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since, FirstCommit: l.FirstCommit,
-			PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: lister.Comm(&l),
-		}
+		answer[i] = l.summary()
+		answer[i].Comm = lister.Comm(&l)
 	}
 	return answer
 }
 
 // ShownWriter returns the argument for [Host.FindAuthor]. Call it before AskForHolders.
-func (h *Host) ShownWriter(ino uint64) ShownWriter { return h.holderQueries.shownWriter(ino) }
+func (h *Host) ShownWriter(ino uint64) ShownWriter { return h.holderQueries.ShownWriter(ino) }
 
 // FindAuthor returns the token of the PW or EX lock during which n's value in v was committed. It
 // returns 0 if that lock is not among the holders, or if its host does not answer. The holders must
@@ -86,11 +87,58 @@ func (h *Host) ShownWriter(ino uint64) ShownWriter { return h.holderQueries.show
 //
 // The corrected holders never go back to a writer that precedes shown; see [Host.ShownWriter].
 func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo, shown ShownWriter, isSync bool) (token uint64, corrected []*LockInfo) {
-	current := h.holderQueries.replaceFormerWriters(c, v, n, holders, shown, h.CheckLease() == nil)
+	current := h.replaceFormerWriters(c, v, n, holders, shown)
 	token, corrected = h.checkAuthor(c, v, n, current, isSync)
-	h.holderQueries.noteShownWriter(v, n.Ino, corrected, shown)
+	h.noteShownWriter(v, n.Ino, corrected, shown)
 	return token, corrected
 }
+
+// replaceFormerWriters removes the locks of other hosts that shown outdates. If that leaves no
+// writer, it adds the one that their host has instead. It asks that host only while the lease lasts.
+func (h *Host) replaceFormerWriters(c *Call, v *state.View, n *state.Node, holders []*LockInfo, shown ShownWriter) []*LockInfo {
+	mayAsk := h.CheckLease() == nil
+	isFormer := func(l *LockInfo) bool { return isWriter(l) && l.session != 0 && shown.Outdates(l.Token) }
+	i := slices.IndexFunc(holders, isFormer)
+	if i < 0 {
+		return holders
+	}
+
+	formerInfo := holders[i]
+	holders = slices.DeleteFunc(holders, isFormer)
+	if slices.ContainsFunc(holders, isWriter) {
+		return holders
+	}
+
+	former := formerInfo.listedLock()
+	var successor *ListedLock
+	if mayAsk {
+		c.ParkOnce()
+		successor = h.holderQueries.AskForSuccessor(v, n, former, shown)
+	} else {
+		successor = shown.InPlaceOf(v, former)
+	}
+	switch successor {
+	case nil:
+		return holders
+	case former:
+		return slices.Insert(holders, i, formerInfo)
+	}
+	return slices.Insert(holders, i, infoOfListedLock(successor))
+}
+
+// noteShownWriter records the writer among the holders that a status shows.
+func (h *Host) noteShownWriter(v *state.View, ino uint64, holders []*LockInfo, before ShownWriter) {
+	var writer *ListedLock
+	isUnreported := false
+	if i := slices.IndexFunc(holders, isWriter); i >= 0 {
+		l := holders[i]
+		writer = l.listedLock()
+		isUnreported = !l.IsLocal && !l.IsOrphan() && !l.IsMember() && l.reportID == 0
+	}
+	h.holderQueries.NoteShownWriter(v, ino, before, writer, isUnreported)
+}
+
+func isWriter(l *LockInfo) bool { return l.Mode.Writes() }
 
 func (h *Host) checkAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo, isSync bool) (token uint64, corrected []*LockInfo) {
 	i := slices.IndexFunc(holders, isWriter)
@@ -99,10 +147,15 @@ func (h *Host) checkAuthor(c *Call, v *state.View, n *state.Node, holders []*Loc
 	}
 
 	writer := holders[i]
-	isAuthor := writer.hasCommitIn(n)
+	listed := writer.listedLock()
+	isAuthor := listed.HasCommitIn(n)
 	if writer.session != 0 && h.CheckLease() == nil {
 		c.ParkOnce()
-		writer, isAuthor = h.holderQueries.checkWriter(v, n, writer, isSync)
+		var current *ListedLock
+		current, isAuthor = h.holderQueries.CheckWriter(v, n, listed, isSync)
+		if current != listed {
+			writer = infoOfListedLock(current)
+		}
 	}
 	if writer == nil {
 		return 0, slices.Delete(holders, i, i+1)
@@ -115,7 +168,7 @@ func (h *Host) checkAuthor(c *Call, v *state.View, n *state.Node, holders []*Loc
 }
 
 // LocalWriter answers another host's FindAuthor. It returns nil if there is no PW or EX lock.
-func (h *Host) LocalWriter(ctx context.Context, q WriterQuery) (*LockInfo, error) {
+func (h *Host) LocalWriter(ctx context.Context, q WriterQuery) (*LockSummary, error) {
 	if err := h.proposer.awaitHandled(ctx, q.Index); err != nil {
 		return nil, err
 	}

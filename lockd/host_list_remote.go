@@ -36,7 +36,9 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 		infos = append(infos, h.reportedLockInfo(v, r))
 	}
 	if withHeld {
-		infos = append(infos, h.holderQueries.unreportedLocks(v, ino)...)
+		for _, l := range h.holderQueries.UnreportedLocks(v, ino) {
+			infos = append(infos, *infoOfListedLock(&l))
+		}
 	}
 	slices.SortStableFunc(waits, compareQueuePositions)
 	for i, r := range waits {
@@ -91,18 +93,6 @@ func pseudoPIDOfReport(r *state.Report) uint64 {
 		return 0
 	}
 	return r.Started
-}
-
-// isReleased reports whether r is the leftover report of a lock that has already been released. A
-// lock counts as released if its host lock no longer covers it, or if it has become an orphan.
-func isReleased(v *state.View, r *state.Report) bool {
-	if r.IsWait() {
-		return false
-	}
-	if !v.HostLock(r.Ino, r.Session).Covers(r.Mode) {
-		return true
-	}
-	return r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
 }
 
 // isOfOtherHost reports whether the report r describes a current lock or waiting request on another

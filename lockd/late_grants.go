@@ -33,10 +33,6 @@ const (
 	usualTryLockDelay = 250 * time.Millisecond
 )
 
-// refusableFlag marks a lock in the answer of Host.LocalHolders whose try-lock may yet be refused.
-// A process cannot request that flag.
-const refusableFlag = queue.Try
-
 // LateGrant describes a lock whose open(2) has waited for another holder; see
 // Request.NotesLateGrant. The zero value describes any other lock.
 type LateGrant struct {
@@ -47,7 +43,7 @@ type LateGrant struct {
 
 // lateGrantsHost is what lateGrants needs from the Host.
 type lateGrantsHost interface {
-	LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error)
+	LocalHolders(ctx context.Context, ino uint64) ([]LockSummary, error)
 }
 
 // lateGrants watches the holders of the resources that opens are waiting for.
@@ -118,7 +114,7 @@ func (g *lateGrants) removeWait(l *Lock) {
 func (g *lateGrants) check(ino uint64, w *holderWatch) {
 	askedAt := g.cfg.Now()
 	holders := g.findHolders(ino)
-	isInUse := slices.ContainsFunc(holders, func(l LockInfo) bool { return l.Flags&refusableFlag == 0 })
+	isInUse := slices.ContainsFunc(holders, func(l LockSummary) bool { return l.Flags&refusableFlag == 0 })
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -142,11 +138,11 @@ func (g *lateGrants) check(ino uint64, w *holderWatch) {
 }
 
 // findHolders returns at least one of a resource's holders, unless none of their hosts answers.
-func (g *lateGrants) findHolders(ino uint64) []LockInfo {
+func (g *lateGrants) findHolders(ino uint64) []LockSummary {
 	g.mu.AssertNotHeld()
 	for p := range g.View().PersistentLocks(ino) {
 		if p.Mode > queue.NL {
-			return []LockInfo{{Mode: p.Mode}}
+			return []LockSummary{{Mode: p.Mode}}
 		}
 	}
 
@@ -157,7 +153,7 @@ func (g *lateGrants) findHolders(ino uint64) []LockInfo {
 			return holders
 		}
 	}
-	return g.queries.findRemoteHolders(ino)
+	return g.queries.FindRemoteHolders(ino)
 }
 
 // hasLocalHolder is cheaper than LocalHolders, which first waits for the closes that are under way.

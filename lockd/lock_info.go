@@ -86,7 +86,27 @@ func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 // IsMember reports whether l stands for a registered member, which takes no intent locks.
 func (l *LockInfo) IsMember() bool { return l.memberFile != nil }
 
-// hasCommitIn reports whether n includes a commit that was made during the lock.
-func (l *LockInfo) hasCommitIn(n *state.Node) bool {
-	return l.FirstCommit != 0 && l.FirstCommit <= n.Generation
+// summary returns the fields of a held lock that one host tells another.
+func (l *LockInfo) summary() LockSummary {
+	return LockSummary{
+		Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since, FirstCommit: l.FirstCommit,
+		PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: l.Comm,
+	}
+}
+
+// listedLock returns what is needed to ask a held lock's host about it.
+func (l *LockInfo) listedLock() *ListedLock {
+	return &ListedLock{LockSummary: l.summary(), Ino: l.Ino, Host: l.Host, Session: l.session, IsReported: l.reportID != 0}
+}
+
+// infoOfListedLock describes a lock that is known from its host's answer. It returns nil for nil.
+func infoOfListedLock(l *ListedLock) *LockInfo {
+	if l == nil {
+		return nil
+	}
+	return &LockInfo{
+		Ino: l.Ino, Host: l.Host, session: l.Session,
+		Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since, FirstCommit: l.FirstCommit,
+		PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: l.Comm,
+	}
 }

@@ -348,7 +348,7 @@ func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) 
 }
 
 // ListHolders implements lockd.Log.
-func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockSummary, error) {
 	h, err := m.reachableHost(host)
 	if err != nil {
 		return nil, err
@@ -357,7 +357,7 @@ func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lo
 }
 
 // FindWriter implements lockd.Log.
-func (m *Member) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+func (m *Member) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockSummary, error) {
 	h, err := m.reachableHost(host)
 	if err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 )
 
 // ListHolders asks another host which of its processes hold a resource.
-func (hc *Caller) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+func (hc *Caller) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockSummary, error) {
 	var answer *clusterpb.ListHoldersAnswer
 	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.ListHolders(ctx, &clusterpb.ListHoldersRequest{Ino: ino})
@@ -23,7 +23,7 @@ func (hc *Caller) ListHolders(ctx context.Context, host string, ino uint64) ([]l
 		return nil, err
 	}
 
-	var locks []lockd.LockInfo
+	var locks []lockd.LockSummary
 	for _, x := range answer.Holders {
 		l, err := decodeHolder(host, x)
 		if err != nil {
@@ -52,7 +52,7 @@ func (s *Service) ListHolders(ctx context.Context, req *clusterpb.ListHoldersReq
 }
 
 // FindWriter asks another host for its PW or EX lock on a resource. It returns nil if there is none.
-func (hc *Caller) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+func (hc *Caller) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockSummary, error) {
 	var answer *clusterpb.FindWriterAnswer
 	err := hc.callHost(ctx, host, func(ctx context.Context, c clusterpb.ClusterClient) (err error) {
 		answer, err = c.FindWriter(ctx, &clusterpb.FindWriterRequest{Ino: q.Ino, Session: q.Session, Index: q.Index})
@@ -116,19 +116,19 @@ func (s *Service) FindWriters(ctx context.Context, req *clusterpb.FindWritersReq
 	return answer, nil
 }
 
-func encodeHolder(l *lockd.LockInfo) *clusterpb.Holder {
+func encodeHolder(l *lockd.LockSummary) *clusterpb.Holder {
 	return &clusterpb.Holder{
 		Mode: uint32(l.Mode), Flags: uint32(l.Flags), Token: l.Token, SinceUnixNs: l.Since.UnixNano(), FirstCommit: l.FirstCommit,
 		Pid: l.PID, Tgid: l.Tgid, PseudoPid: l.PseudoPID, Uid: l.UID, Comm: []byte(l.Comm),
 	}
 }
 
-func decodeHolder(host string, x *clusterpb.Holder) (*lockd.LockInfo, error) {
+func decodeHolder(host string, x *clusterpb.Holder) (*lockd.LockSummary, error) {
 	mode := queue.Mode(min(x.Mode, 255))
 	if !mode.Valid() {
 		return nil, fmt.Errorf("host %s lists a lock with the unknown mode %d", host, x.Mode)
 	}
-	return &lockd.LockInfo{
+	return &lockd.LockSummary{
 		Mode: mode, Flags: queue.Flags(x.Flags), Token: x.Token, Since: time.Unix(0, x.SinceUnixNs), FirstCommit: x.FirstCommit,
 		PID: x.Pid, Tgid: x.Tgid, PseudoPID: x.PseudoPid, UID: x.Uid, Comm: string(x.Comm),
 	}, nil

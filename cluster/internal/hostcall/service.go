@@ -12,9 +12,9 @@ type Host interface {
 	// HoldsLock reports whether a process on this host holds the lock l.
 	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
 	// LocalHolders lists the locks that processes on this host hold on a resource.
-	LocalHolders(ctx context.Context, ino uint64) ([]lockd.LockInfo, error)
+	LocalHolders(ctx context.Context, ino uint64) ([]lockd.LockSummary, error)
 	// LocalWriter returns this host's PW or EX lock on a resource, or nil.
-	LocalWriter(ctx context.Context, q lockd.WriterQuery) (*lockd.LockInfo, error)
+	LocalWriter(ctx context.Context, q lockd.WriterQuery) (*lockd.LockSummary, error)
 	// LocalWriters is like LocalWriter for many files.
 	LocalWriters(ctx context.Context, q lockd.WritersQuery) ([]lockd.Writer, error)
 	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process

@@ -339,7 +339,7 @@ func (l *pendingLog) ConfirmLock(ctx context.Context, host string, held lockd.Lo
 }
 
 // ListHolders implements lockd.Log.
-func (l *pendingLog) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+func (l *pendingLog) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockSummary, error) {
 	if n := l.node.Load(); n != nil {
 		return n.ListHolders(ctx, host, ino)
 	}
@@ -347,7 +347,7 @@ func (l *pendingLog) ListHolders(ctx context.Context, host string, ino uint64) (
 }
 
 // FindWriter implements lockd.Log.
-func (l *pendingLog) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+func (l *pendingLog) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockSummary, error) {
 	if n := l.node.Load(); n != nil {
 		return n.FindWriter(ctx, host, q)
 	}
