@@ -1,4 +1,4 @@
-// This file asks and answers questions about one resource's holders; see holderQueries.
+// This file asks and answers questions about one resource's holders; see package holderquery.
 
 package lockd
 
@@ -6,8 +6,18 @@ import (
 	"context"
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/holderquery"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+)
+
+type (
+	// A LockSummary is a held lock, as one host describes it to another.
+	LockSummary = holderquery.LockSummary
+	// A WriterQuery asks a host for its PW or EX lock on a resource.
+	WriterQuery = holderquery.WriterQuery
+	// A ShownWriter is the latest PW or EX lock that this host has shown in a resource's status.
+	ShownWriter = holderquery.ShownWriter
 )
 
 // maxHoldersAnswered limits the locks in the answer of one host.
@@ -50,7 +60,7 @@ func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockSummary, err
 		if hasHolder && t.Flags&queue.Persistent == 0 {
 			info := h.lockInfo(t, base)
 			if h.lateGrants.mayBeRefused(l) {
-				info.Flags |= refusableFlag
+				info.Flags |= holderquery.RefusableFlag
 			}
 			infos = append(infos, info)
 		}
@@ -94,7 +104,8 @@ func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*Lock
 }
 
 // replaceFormerWriters removes the locks of other hosts that shown outdates. If that leaves no
-// writer, it adds the one that their host has instead. It asks that host only while the lease lasts.
+// writer, it adds the one that their host has instead. It asks that host only while the lease
+// lasts.
 func (h *Host) replaceFormerWriters(c *Call, v *state.View, n *state.Node, holders []*LockInfo, shown ShownWriter) []*LockInfo {
 	mayAsk := h.CheckLease() == nil
 	isFormer := func(l *LockInfo) bool { return isWriter(l) && l.session != 0 && shown.Outdates(l.Token) }
@@ -110,7 +121,7 @@ func (h *Host) replaceFormerWriters(c *Call, v *state.View, n *state.Node, holde
 	}
 
 	former := formerInfo.listedLock()
-	var successor *ListedLock
+	var successor *holderquery.ListedLock
 	if mayAsk {
 		c.ParkOnce()
 		successor = h.holderQueries.AskForSuccessor(v, n, former, shown)
@@ -128,7 +139,7 @@ func (h *Host) replaceFormerWriters(c *Call, v *state.View, n *state.Node, holde
 
 // noteShownWriter records the writer among the holders that a status shows.
 func (h *Host) noteShownWriter(v *state.View, ino uint64, holders []*LockInfo, before ShownWriter) {
-	var writer *ListedLock
+	var writer *holderquery.ListedLock
 	isUnreported := false
 	if i := slices.IndexFunc(holders, isWriter); i >= 0 {
 		l := holders[i]
@@ -151,7 +162,7 @@ func (h *Host) checkAuthor(c *Call, v *state.View, n *state.Node, holders []*Loc
 	isAuthor := listed.HasCommitIn(n)
 	if writer.session != 0 && h.CheckLease() == nil {
 		c.ParkOnce()
-		var current *ListedLock
+		var current *holderquery.ListedLock
 		current, isAuthor = h.holderQueries.CheckWriter(v, n, listed, isSync)
 		if current != listed {
 			writer = infoOfListedLock(current)

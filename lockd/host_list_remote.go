@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/holderquery"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -63,7 +64,7 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 			if now.Index() == listedAt {
 				return true
 			}
-			return now.Report(r.ReportKey) == r && !isReleased(now, r)
+			return now.Report(r.ReportKey) == r && !holderquery.IsReleased(now, r)
 		},
 	}
 	if r.IsWait() {
@@ -98,7 +99,7 @@ func pseudoPIDOfReport(r *state.Report) uint64 {
 // isOfOtherHost reports whether the report r describes a current lock or waiting request on another
 // host. The last argument is this host's session. The result is always false for byte ranges.
 func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
-	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
+	return r.Session != own && r.Kind != state.ReportRange && !holderquery.IsReleased(v, r)
 }
 
 // compareQueuePositions orders the waits for one resource by host, and then by their position on

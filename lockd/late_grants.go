@@ -18,6 +18,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/holderquery"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -51,7 +52,7 @@ type lateGrants struct {
 	*core
 	host    lateGrantsHost
 	table   *table.Table
-	queries *holderQueries
+	queries *holderquery.Client
 
 	// Guarded by core.mu.
 	watches       map[uint64]*holderWatch // by resource
@@ -74,7 +75,7 @@ type tryLockDelay struct {
 	delay time.Duration
 }
 
-func newLateGrants(c *core, host lateGrantsHost, t *table.Table, queries *holderQueries) *lateGrants {
+func newLateGrants(c *core, host lateGrantsHost, t *table.Table, queries *holderquery.Client) *lateGrants {
 	return &lateGrants{core: c, host: host, table: t, queries: queries, watches: make(map[uint64]*holderWatch)}
 }
 
@@ -114,7 +115,7 @@ func (g *lateGrants) removeWait(l *Lock) {
 func (g *lateGrants) check(ino uint64, w *holderWatch) {
 	askedAt := g.cfg.Now()
 	holders := g.findHolders(ino)
-	isInUse := slices.ContainsFunc(holders, func(l LockSummary) bool { return l.Flags&refusableFlag == 0 })
+	isInUse := slices.ContainsFunc(holders, func(l LockSummary) bool { return l.Flags&holderquery.RefusableFlag == 0 })
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -147,7 +148,7 @@ func (g *lateGrants) findHolders(ino uint64) []LockSummary {
 	}
 
 	if g.hasLocalHolder(ino) {
-		ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), holderquery.Timeout)
 		defer cancel()
 		if holders, _ := g.host.LocalHolders(ctx, ino); len(holders) > 0 {
 			return holders

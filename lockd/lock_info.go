@@ -3,6 +3,7 @@ package lockd
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/holderquery"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -95,12 +96,12 @@ func (l *LockInfo) summary() LockSummary {
 }
 
 // listedLock returns what is needed to ask a held lock's host about it.
-func (l *LockInfo) listedLock() *ListedLock {
-	return &ListedLock{LockSummary: l.summary(), Ino: l.Ino, Host: l.Host, Session: l.session, IsReported: l.reportID != 0}
+func (l *LockInfo) listedLock() *holderquery.ListedLock {
+	return &holderquery.ListedLock{LockSummary: l.summary(), Ino: l.Ino, Host: l.Host, Session: l.session, IsReported: l.reportID != 0}
 }
 
 // infoOfListedLock describes a lock that is known from its host's answer. It returns nil for nil.
-func infoOfListedLock(l *ListedLock) *LockInfo {
+func infoOfListedLock(l *holderquery.ListedLock) *LockInfo {
 	if l == nil {
 		return nil
 	}

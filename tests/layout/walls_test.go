@@ -19,7 +19,6 @@ import (
 var components = map[string][]string{
 	"deadlockDetector": {"cycleWaits"},
 	"drain":            {},
-	"holderQueries":    {},
 	"lateGrants":       {"holderWatch", "tryLockDelay"},
 	"mounts":           {},
 	"nodeChanger":      {"recallWatch"},

@@ -1,6 +1,6 @@
 // This file defines the locks that the queries deal with.
 
-package lockd
+package holderquery
 
 import (
 	"time"
@@ -30,9 +30,9 @@ func (l *LockSummary) HasCommitIn(n *state.Node) bool {
 	return l.FirstCommit != 0 && l.FirstCommit <= n.Generation
 }
 
-// refusableFlag marks a lock in an answer whose try-lock may yet be refused. A process cannot
+// RefusableFlag marks a lock in an answer whose try-lock may yet be refused. A process cannot
 // request that flag.
-const refusableFlag = queue.Try
+const RefusableFlag = queue.Try
 
 // A ListedLock is a held lock in a listing, or one that is about to be added to a listing.
 type ListedLock struct {
@@ -45,9 +45,9 @@ type ListedLock struct {
 	IsReported bool // it was listed from a report
 }
 
-// isReleased reports whether r is the leftover report of a lock that has already been released. A
+// IsReleased reports whether r is the leftover report of a lock that has already been released. A
 // lock counts as released if its host lock no longer covers it, or if it has become an orphan.
-func isReleased(v *state.View, r *state.Report) bool {
+func IsReleased(v *state.View, r *state.Report) bool {
 	if r.IsWait() {
 		return false
 	}

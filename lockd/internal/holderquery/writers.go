@@ -13,7 +13,7 @@
 // Otherwise a program that reads the status until it shows the same generation twice would never
 // finish while the writer is busy.
 
-package lockd
+package holderquery
 
 import (
 	"context"
@@ -31,7 +31,7 @@ const (
 	// followers have no address until the host answers.
 	writerRetryTime = time.Second
 	// writerQueryTime is the limit of a WriterQuery, which continues if its caller stops waiting.
-	// Connecting to a distant host can take longer than holderQueryTimeout.
+	// Connecting to a distant host can take longer than Timeout.
 	writerQueryTime = 5 * time.Second
 )
 
@@ -54,7 +54,7 @@ type Authorship struct {
 // CheckWriter returns the lock to list in place of another host's writer, or nil for none, and
 // whether n's value in v was committed during that lock. It returns listed itself if that lock
 // stays. It may wait for the writer's host.
-func (q *holderQueries) CheckWriter(v *state.View, n *state.Node, listed *ListedLock, isSync bool) (writer *ListedLock, isAuthor bool) {
+func (q *Client) CheckWriter(v *state.View, n *state.Node, listed *ListedLock, isSync bool) (writer *ListedLock, isAuthor bool) {
 	if known, ok := q.findAuthorship(n, listed.Token, isSync); ok {
 		return listed, known.IsAuthor
 	}
@@ -78,7 +78,7 @@ func (q *holderQueries) CheckWriter(v *state.View, n *state.Node, listed *Listed
 
 // askForWriter waits for fetchWriter as long as for any other query. A later answer serves the next
 // caller.
-func (q *holderQueries) askForWriter(v *state.View, n *state.Node, listed ListedLock) (*ListedLock, error) {
+func (q *Client) askForWriter(v *state.View, n *state.Node, listed ListedLock) (*ListedLock, error) {
 	if q.hasFailedWithin(listed.Session, writerRetryTime) {
 		return nil, errSilentHost
 	}
@@ -105,7 +105,7 @@ func (q *holderQueries) askForWriter(v *state.View, n *state.Node, listed Listed
 }
 
 // fetchWriter asks the host of a listed lock for its writer, and keeps the Authorship.
-func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *ListedLock) (*ListedLock, error) {
+func (q *Client) fetchWriter(v *state.View, n *state.Node, listed *ListedLock) (*ListedLock, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), writerQueryTime)
 	defer cancel()
 	answer, err := q.cfg.Peers.FindWriter(ctx, listed.Host, WriterQuery{Ino: n.Ino, Session: listed.Session, Index: v.Index()})
@@ -116,7 +116,7 @@ func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *Listed
 	return &ListedLock{LockSummary: *answer, Ino: n.Ino, Host: listed.Host}, err
 }
 
-func (q *holderQueries) findAuthorship(n *state.Node, token uint64, isSync bool) (a Authorship, ok bool) {
+func (q *Client) findAuthorship(n *state.Node, token uint64, isSync bool) (a Authorship, ok bool) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	a = q.authorships[n.Ino]
@@ -129,7 +129,7 @@ func (q *holderQueries) findAuthorship(n *state.Node, token uint64, isSync bool)
 	return a, true
 }
 
-func (q *holderQueries) keepAuthorship(ino uint64, a Authorship) {
+func (q *Client) keepAuthorship(ino uint64, a Authorship) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	a.UsedAt = q.cfg.Now()
@@ -139,7 +139,7 @@ func (q *holderQueries) keepAuthorship(ino uint64, a Authorship) {
 
 // Export returns the authorships and the shown writers for a reload, both by resource. The next
 // daemon needs the authorships because it serves its mounts before it can call other hosts.
-func (q *holderQueries) Export() (map[uint64]Authorship, map[uint64]ShownWriter) {
+func (q *Client) Export() (map[uint64]Authorship, map[uint64]ShownWriter) {
 	shown := q.shown.export()
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
@@ -147,7 +147,7 @@ func (q *holderQueries) Export() (map[uint64]Authorship, map[uint64]ShownWriter)
 }
 
 // Import adds what the previous daemon's Export has returned.
-func (q *holderQueries) Import(authorships map[uint64]Authorship, shown map[uint64]ShownWriter) {
+func (q *Client) Import(authorships map[uint64]Authorship, shown map[uint64]ShownWriter) {
 	q.shown.importFrom(shown)
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()

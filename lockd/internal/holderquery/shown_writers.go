@@ -9,7 +9,7 @@
 // The memory is by inode, and an answer always overrides it. It therefore cannot hide the leader of a
 // file that has replaced another, whatever their tokens are.
 
-package lockd
+package holderquery
 
 import (
 	"maps"
@@ -43,8 +43,8 @@ func (s ShownWriter) hasOutdatedReport(v *state.View, ino uint64, crowdSize int)
 	return false
 }
 
-// InPlaceOf returns the shown writer if it has followed the listed one under the same host lock, and
-// may still be held. Otherwise it returns nil.
+// InPlaceOf returns the shown writer if it has followed the listed one under the same host lock,
+// and may still be held. Otherwise it returns nil.
 func (s ShownWriter) InPlaceOf(v *state.View, listed *ListedLock) *ListedLock {
 	if s.unreported == nil || s.HasEnded {
 		return nil
@@ -125,11 +125,11 @@ func (w *shownWriters) importFrom(shown map[uint64]ShownWriter) {
 }
 
 // ShownWriter returns the latest writer that this host has shown for a resource.
-func (q *holderQueries) ShownWriter(ino uint64) ShownWriter { return q.shown.find(ino) }
+func (q *Client) ShownWriter(ino uint64) ShownWriter { return q.shown.find(ino) }
 
 // AskForSuccessor returns the writer on the host of a lock that shown outdates, or nil. That may be
 // former itself after all, because a status can also miss a lock that is held.
-func (q *holderQueries) AskForSuccessor(v *state.View, n *state.Node, former *ListedLock, shown ShownWriter) *ListedLock {
+func (q *Client) AskForSuccessor(v *state.View, n *state.Node, former *ListedLock, shown ShownWriter) *ListedLock {
 	writer, err := q.askForWriter(v, n, *former)
 	switch {
 	case err != nil:
@@ -143,9 +143,9 @@ func (q *holderQueries) AskForSuccessor(v *state.View, n *state.Node, former *Li
 }
 
 // NoteShownWriter records that a status shows the given writer, or none if that is nil. That status
-// began when [holderQueries.ShownWriter] returned before. If isUnreported is set, the writer is kept,
+// began when [Client.ShownWriter] returned before. If isUnreported is set, the writer is kept,
 // so that it can be shown while its host does not answer.
-func (q *holderQueries) NoteShownWriter(v *state.View, ino uint64, before ShownWriter, writer *ListedLock, isUnreported bool) {
+func (q *Client) NoteShownWriter(v *state.View, ino uint64, before ShownWriter, writer *ListedLock, isUnreported bool) {
 	now := q.cfg.Now()
 	q.shown.note(ino, before, writer, isUnreported, now)
 	q.shown.prune(v, now, q.cfg.CrowdSize)

@@ -1,7 +1,4 @@
-// This file asks other hosts who holds a resource. A lock is reported only once it is 50 ms old, so
-// by the reports alone, a key that changes hands faster than that would always look free.
-
-package lockd
+package holderquery
 
 import (
 	"context"
@@ -17,8 +14,8 @@ import (
 )
 
 const (
-	// holderQueryTimeout is how long a host may take to answer.
-	holderQueryTimeout = 500 * time.Millisecond
+	// Timeout is how long a host may take to answer.
+	Timeout = 500 * time.Millisecond
 	// holderAnswerTime is how long an answer stays in use. A program that has listed the locks then
 	// reads or revokes them by name, and must find them again until their reports arrive.
 	holderAnswerTime = time.Second
@@ -42,8 +39,8 @@ type Peers interface {
 	FindWriter(ctx context.Context, host string, q WriterQuery) (*LockSummary, error)
 }
 
-// holderQueriesConfig configures a holderQueries. All fields are required.
-type holderQueriesConfig struct {
+// Config configures a Client. All fields are required.
+type Config struct {
 	Peers   Peers
 	View    func() *state.View // returns the current state
 	Session func() uint64      // returns this host's session, or 0
@@ -53,10 +50,10 @@ type holderQueriesConfig struct {
 	CrowdSize int
 }
 
-// A holderQueries asks other hosts for their holders, and keeps the answers briefly. It is safe for
+// A Client asks other hosts for their holders, and keeps the answers briefly. It is safe for
 // concurrent use. A method that takes a park function calls it before each wait for another host.
-type holderQueries struct {
-	cfg   holderQueriesConfig
+type Client struct {
+	cfg   Config
 	turns chan struct{} // semaphore of size maxHolderQueries
 	shown *shownWriters
 
@@ -74,9 +71,9 @@ type holderAnswer struct {
 	expiresAt int64
 }
 
-// newHolderQueries returns a holderQueries that has no answers yet.
-func newHolderQueries(cfg holderQueriesConfig) *holderQueries {
-	return &holderQueries{
+// New returns a Client that has no answers yet.
+func New(cfg Config) *Client {
+	return &Client{
 		cfg:         cfg,
 		turns:       make(chan struct{}, maxHolderQueries),
 		shown:       newShownWriters(),
@@ -87,8 +84,8 @@ func newHolderQueries(cfg holderQueriesConfig) *holderQueries {
 }
 
 // Ask asks the hosts that may have unreported locks on a resource, and keeps their answers for
-// [holderQueries.UnreportedLocks].
-func (q *holderQueries) Ask(park func(), ino uint64) {
+// [Client.UnreportedLocks].
+func (q *Client) Ask(park func(), ino uint64) {
 	var asked []uint64
 	for range maxHolderRounds {
 		sessions := q.sessionsToAsk(ino)
@@ -107,7 +104,7 @@ func (q *holderQueries) Ask(park func(), ino uint64) {
 		queries.Wait()
 		locks := slices.Concat(answers...)
 		for i := range locks {
-			locks[i].Flags &^= refusableFlag // listings do not show it
+			locks[i].Flags &^= RefusableFlag // listings do not show it
 		}
 		q.keepAnswer(ino, locks, askedAt)
 		if len(q.UnreportedLocks(q.cfg.View(), ino)) > 0 {
@@ -116,9 +113,9 @@ func (q *holderQueries) Ask(park func(), ino uint64) {
 	}
 }
 
-// FindRemoteHolders asks the other hosts in turn, whatever they have reported, and returns the first
-// answer that names a holder.
-func (q *holderQueries) FindRemoteHolders(ino uint64) (holders []LockSummary) {
+// FindRemoteHolders asks the other hosts in turn, whatever they have reported, and returns the
+// first answer that names a holder.
+func (q *Client) FindRemoteHolders(ino uint64) (holders []LockSummary) {
 	for _, session := range q.sessionsWithHostLock(q.cfg.View(), ino) {
 		for _, l := range q.askSession(session, ino) {
 			holders = append(holders, l.LockSummary)
@@ -132,7 +129,7 @@ func (q *holderQueries) FindRemoteHolders(ino uint64) (holders []LockSummary) {
 
 // AwaitSessions waits until the hosts that could grant a resource from their caches have applied
 // every entry that this host has. It returns false if one of them does not answer in time.
-func (q *holderQueries) AwaitSessions(park func(), ino uint64) bool {
+func (q *Client) AwaitSessions(park func(), ino uint64) bool {
 	v := q.cfg.View()
 	for x := range v.HostLocks(ino) {
 		if x.Session == state.OrphanHolder || x.Session == q.cfg.Session() || x.Mode <= queue.NL {
@@ -152,7 +149,7 @@ func (q *holderQueries) AwaitSessions(park func(), ino uint64) bool {
 
 // sessionsWithHostLock returns the other sessions that may have a holder, and are not known to be
 // silent.
-func (q *holderQueries) sessionsWithHostLock(v *state.View, ino uint64) (sessions []uint64) {
+func (q *Client) sessionsWithHostLock(v *state.View, ino uint64) (sessions []uint64) {
 	n := v.Node(ino)
 	if n == nil {
 		return nil
@@ -172,7 +169,7 @@ func (q *holderQueries) sessionsWithHostLock(v *state.View, ino uint64) (session
 
 // sessionsToAsk returns the other sessions that have a host lock on the resource, but have reported
 // no holder. It adds those that have just named one, because it may have left since.
-func (q *holderQueries) sessionsToAsk(ino uint64) []uint64 {
+func (q *Client) sessionsToAsk(ino uint64) []uint64 {
 	v := q.cfg.View()
 	sessions := q.sessionsWithHostLock(v, ino)
 	if len(sessions) == 0 || len(q.answeredLocks(ino)) > 0 {
@@ -184,7 +181,7 @@ func (q *holderQueries) sessionsToAsk(ino uint64) []uint64 {
 	})
 }
 
-func (q *holderQueries) askSession(session, ino uint64) (locks []ListedLock) {
+func (q *Client) askSession(session, ino uint64) (locks []ListedLock) {
 	host := q.cfg.View().HostOf(session)
 	var answer []LockSummary
 	err := q.callSession(session, func(ctx context.Context) (err error) {
@@ -201,15 +198,15 @@ func (q *holderQueries) askSession(session, ino uint64) (locks []ListedLock) {
 }
 
 // callSession waits for its turn to call a session's host, and records a failure to answer.
-func (q *holderQueries) callSession(session uint64, call func(context.Context) error) error {
+func (q *Client) callSession(session uint64, call func(context.Context) error) error {
 	select {
 	case q.turns <- struct{}{}:
 		defer func() { <-q.turns }()
-	case <-time.After(holderQueryTimeout):
+	case <-time.After(Timeout):
 		return errNoTurn
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	err := call(ctx)
 	if err != nil {
@@ -219,13 +216,13 @@ func (q *holderQueries) callSession(session uint64, call func(context.Context) e
 	return err
 }
 
-func (q *holderQueries) noteSilence(session uint64) {
+func (q *Client) noteSilence(session uint64) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	q.failedAt[session] = q.cfg.Now()
 }
 
-func (q *holderQueries) hasFailedWithin(session uint64, d time.Duration) bool {
+func (q *Client) hasFailedWithin(session uint64, d time.Duration) bool {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	failedAt, hasFailed := q.failedAt[session]
@@ -233,7 +230,7 @@ func (q *holderQueries) hasFailedWithin(session uint64, d time.Duration) bool {
 }
 
 // keepAnswer stores an answer, unless a later question has been answered first.
-func (q *holderQueries) keepAnswer(ino uint64, locks []ListedLock, askedAt int64) {
+func (q *Client) keepAnswer(ino uint64, locks []ListedLock, askedAt int64) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	now := q.cfg.Now()
@@ -244,7 +241,7 @@ func (q *holderQueries) keepAnswer(ino uint64, locks []ListedLock, askedAt int64
 }
 
 // prune forgets what has expired. The caller must hold answersMu.
-func (q *holderQueries) prune(now int64) {
+func (q *Client) prune(now int64) {
 	if now-q.prunedAt < int64(holderAnswerTime) {
 		return
 	}
@@ -254,7 +251,7 @@ func (q *holderQueries) prune(now int64) {
 	q.prunedAt = now
 }
 
-func (q *holderQueries) answeredLocks(ino uint64) []ListedLock {
+func (q *Client) answeredLocks(ino uint64) []ListedLock {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	if answer, ok := q.answers[ino]; ok && q.cfg.Now() < answer.expiresAt {
@@ -263,9 +260,9 @@ func (q *holderQueries) answeredLocks(ino uint64) []ListedLock {
 	return nil
 }
 
-// UnreportedLocks returns the locks of the last answer that v neither has nor contradicts. A listing
-// thus never shows a lock twice, or next to one that excludes it.
-func (q *holderQueries) UnreportedLocks(v *state.View, ino uint64) (locks []ListedLock) {
+// UnreportedLocks returns the locks of the last answer that v neither has nor contradicts. A
+// listing thus never shows a lock twice, or next to one that excludes it.
+func (q *Client) UnreportedLocks(v *state.View, ino uint64) (locks []ListedLock) {
 	answered := q.answeredLocks(ino)
 	if len(answered) == 0 {
 		return nil
@@ -294,9 +291,9 @@ type knownGrant struct {
 }
 
 // knownGrants returns a resource's reported and orphan locks. In a crowd, it returns only some.
-func (q *holderQueries) knownGrants(v *state.View, ino uint64) (grants []knownGrant) {
+func (q *Client) knownGrants(v *state.View, ino uint64) (grants []knownGrant) {
 	for r := range v.HeldReports(ino, q.cfg.CrowdSize) {
-		if r.Mode > queue.NL && !isReleased(v, r) {
+		if r.Mode > queue.NL && !IsReleased(v, r) {
 			grants = append(grants, knownGrant{r.Session, r.Mode, r.Token})
 		}
 	}
