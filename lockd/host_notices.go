@@ -3,9 +3,15 @@
 package lockd
 
 import (
+	"iter"
+	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -49,4 +55,111 @@ func (h *Host) AwaitWatches(c *Call) {
 	barrier := &statepb.Command{Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 	// Ignore errors: the subscription works regardless.
 	_, _ = h.proposer.execute(c, barrier, &pendingCommand{}, waitLimits{timeout: maxWatchWait, cancel: c.Done()})
+}
+
+// This file gives a new subscription the blocking notices that its reader has missed. Under
+// contention, the next request is already waiting when a lock is granted, so its notice is published
+// before the holder can open a stream.
+
+// blockingLock is a local lock, with a notice for each mode in which it blocks a request.
+type blockingLock struct {
+	descriptor process.Descriptor
+	notices    []notice.Notice
+}
+
+// AddPendingNotices adds blocking notices to s, for the locks that the calling process holds or has
+// inherited. ino is the resource that s watches, or 0 for the whole tree.
+func (h *Host) AddPendingNotices(c *Call, s *notice.Subscription, ino uint64) {
+	if process.InOtherNamespace(c.PID) {
+		return
+	}
+	var lineage []uint32
+	if n := h.View().Node(ino); n == nil || n.Dir || h.IsCrowded(ino) {
+		c.ParkOnce()
+		lineage = append(h.processes().Ancestors(c.PID), h.processes().Tgid(c.PID))
+		slices.Reverse(lineage) // the caller's own locks come first
+	}
+	locks := h.findBlockingLocks(ino, lineage)
+	if len(locks) == 0 {
+		return
+	}
+
+	c.ParkOnce()
+	owner := h.OwnerOf(c.PID)
+	names := make(map[uint32]string)
+	for _, l := range locks {
+		if !owner.Has(l.descriptor) {
+			continue
+		}
+		for _, n := range l.notices {
+			h.notifier.addProcessName(&n, names)
+			n.SetDirs(dirsAbove(h.View(), n.Ino))
+			s.Add(&n)
+		}
+	}
+}
+
+// findBlockingLocks returns the locks that block a request, among those on a resource and those that
+// may belong to the given processes. It examines a limited number of each.
+func (h *Host) findBlockingLocks(ino uint64, pids []uint32) (found []blockingLock) {
+	h.lockAndUpdateTime()
+	defer h.unlock()
+	sources := []iter.Seq[*Lock]{h.heldLocksOn(ino)}
+	if len(pids) > 0 {
+		sources = append(sources, h.processLocks.reportedLocksOf(pids), h.reporter.newestLocks)
+	}
+
+	isSeen := make(map[*Lock]bool)
+	for _, locks := range sources {
+		looks := 0
+		for l := range locks {
+			looks++
+			if looks > CrowdSize {
+				break
+			}
+			if notices := h.blockingNoticesOf(l); len(notices) > 0 && !isSeen[l] {
+				isSeen[l] = true
+				found = append(found, blockingLock{descriptorOf(&l.entry), notices})
+			}
+		}
+	}
+	return found
+}
+
+func (h *Host) heldLocksOn(ino uint64) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		for t := range h.table.HeldLocks(ino) {
+			if !yield(t.User.(*Lock)) {
+				return
+			}
+		}
+	}
+}
+
+// blockingNoticesOf returns one notice for each mode in which l blocks a request.
+func (h *Host) blockingNoticesOf(l *Lock) (notices []notice.Notice) {
+	h.mu.AssertHeld()
+	if !l.isHeldByProgram() {
+		return nil
+	}
+	v := h.View()
+	var modes []queue.Mode
+	for _, e := range h.table.BlockingEvents(&l.entry, v) {
+		hasGivenUp := e.Waiter == nil && !isHostWaiting(v, e.Ino, e.Requester.Session)
+		if !hasGivenUp && !slices.Contains(modes, e.Mode) {
+			modes = append(modes, e.Mode)
+			notices = append(notices, h.notifier.describeBlocking(l, &e))
+		}
+	}
+	return notices
+}
+
+// isHostWaiting reports whether a host is queued for a resource, or has a request for it at its gate.
+func isHostWaiting(v *state.View, ino, session uint64) bool {
+	for w := range v.FirstWaits(ino) {
+		if w.Session == session && table.IsStoppedPlace(w.Rank) {
+			return true
+		}
+	}
+	return v.HostWaitSince(ino, session) != 0
 }

@@ -5,6 +5,7 @@ package lockd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -133,4 +134,33 @@ func (ps *persistentLocks) removeOrphanLock(c *Call, p *state.PersistentLock) er
 		return state.NotFound
 	}
 	return err
+}
+
+func (ps *persistentLocks) freeSlots(ctx context.Context, host string) (paths []string, err error) {
+	if _, err := ps.host.Barrier(nil); err != nil {
+		return nil, err
+	}
+	for view := range ps.watchViews(ctx) {
+		isHeld := false
+		for p := range view.PersistentSlots(host) {
+			if !p.IsOrphan() {
+				isHeld = true
+				continue
+			}
+			err := ps.revokeOrphanLock(nil, new(ps.persistentInfo(p)), "its host has left the cluster")
+			if err == nil {
+				paths = append(paths, view.Path(p.Ino))
+			} else if !errors.Is(err, ErrNotHeld) {
+				return paths, err
+			}
+		}
+
+		if !isHeld || host == ps.cfg.Name {
+			return paths, nil
+		}
+	}
+	if ctx.Err() == nil {
+		return paths, ErrClosed
+	}
+	return paths, errors.New("its session has not ended yet")
 }
