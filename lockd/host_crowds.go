@@ -1,5 +1,7 @@
-// A single resource can have as many locks as the whole host. This file iterates over such a crowd
-// without holding the mutex for long. See process_locks.go for finding one process's locks in it.
+// A single resource can have as many locks as the whole host. This file iterates over such a crowd,
+// and grants its locks and sends its notices, in batches. It releases the mutex after each batch,
+// because renewing this host's session needs the mutex, and on the leader so does renewing the
+// sessions of all other hosts. See process_locks.go for finding one process's locks in a crowd.
 
 package lockd
 
@@ -89,10 +91,6 @@ func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]stru
 	}
 	return listeners
 }
-
-// This file grants locks and sends notices in batches when there is a crowd, releasing the mutex
-// after each batch. Renewing this host's session needs the mutex, and on the leader so does
-// renewing the sessions of all other hosts.
 
 // maxQueuedNotices bounds the memory used by undelivered notices. While this many are queued, the
 // host postpones generating the next batch of a crowd's notices.

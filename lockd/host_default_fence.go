@@ -1,5 +1,6 @@
-// This file connects locks to the default fence, which terminates a holder that cannot notice a loss.
-// Package holders has the rules, and package fencetable the memory that the guard reads.
+// This file connects locks to the default fence, which terminates a holder that cannot notice a
+// loss, and asks the hosts whom it would terminate. Package holders has the rules, and package
+// fencetable the memory that the guard reads.
 
 package lockd
 
@@ -269,8 +270,8 @@ func (h *Host) LocalVictims(ino uint64) Victims {
 	return victims
 }
 
-// FindVictims asks each host that holds a resource, and this one, which may know of a lost lock. The
-// answers are sorted by host.
+// FindVictims asks each host that holds a resource, and this one, which may know of a lost lock.
+// The answers are sorted by host.
 func (h *Host) FindVictims(c *Call, ino uint64) []HostVictims {
 	c.ParkOnce()
 	h.AskForHolders(c, ino)

@@ -1,6 +1,6 @@
 // This file grants fenced locks. Package holders registers the holder with the guard before the
-// grant returns. See also host_termination.go for locks that are lost, and node_changer_fence.go
-// for changing a fence.
+// grant returns. See also host_termination.go for locks that are lost, and node_changer.go for
+// changing a fence.
 //
 //	the table grants ──► fenceGrant ── Guard.Register ──┬─ nil ────► finishGrant
 //	                                                    └─ error ──► undoGrant, ErrCannotFence

@@ -1,4 +1,5 @@
-// This file subscribes to notices, and waits for their delivery.
+// This file subscribes to notices, gives a new subscription those that it has missed, and waits for
+// their delivery.
 
 package lockd
 
@@ -57,10 +58,6 @@ func (h *Host) AwaitWatches(c *Call) {
 	_, _ = h.proposer.execute(c, barrier, &pendingCommand{}, waitLimits{timeout: maxWatchWait, cancel: c.Done()})
 }
 
-// This file gives a new subscription the blocking notices that its reader has missed. Under
-// contention, the next request is already waiting when a lock is granted, so its notice is published
-// before the holder can open a stream.
-
 // blockingLock is a local lock, with a notice for each mode in which it blocks a request.
 type blockingLock struct {
 	descriptor process.Descriptor
@@ -69,6 +66,10 @@ type blockingLock struct {
 
 // AddPendingNotices adds blocking notices to s, for the locks that the calling process holds or has
 // inherited. ino is the resource that s watches, or 0 for the whole tree.
+//
+// These are the notices that a new subscription's reader has missed. Under contention, the next
+// request is already waiting when a lock is granted, so its notice is published before the holder
+// can open a stream.
 func (h *Host) AddPendingNotices(c *Call, s *notice.Subscription, ino uint64) {
 	if process.InOtherNamespace(c.PID) {
 		return
@@ -99,8 +100,8 @@ func (h *Host) AddPendingNotices(c *Call, s *notice.Subscription, ino uint64) {
 	}
 }
 
-// findBlockingLocks returns the locks that block a request, among those on a resource and those that
-// may belong to the given processes. It examines a limited number of each.
+// findBlockingLocks returns the locks that block a request, among those on a resource and those
+// that may belong to the given processes. It examines a limited number of each.
 func (h *Host) findBlockingLocks(ino uint64, pids []uint32) (found []blockingLock) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -154,7 +155,8 @@ func (h *Host) blockingNoticesOf(l *Lock) (notices []notice.Notice) {
 	return notices
 }
 
-// isHostWaiting reports whether a host is queued for a resource, or has a request for it at its gate.
+// isHostWaiting reports whether a host is queued for a resource, or has a request for it at its
+// gate.
 func isHostWaiting(v *state.View, ino, session uint64) bool {
 	for w := range v.FirstWaits(ino) {
 		if w.Session == session && table.IsStoppedPlace(w.Rank) {

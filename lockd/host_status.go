@@ -1,4 +1,5 @@
-// This file provides the host's status and counters, for listings and metrics.
+// This file provides the host's status, its counters and each user's resource usage, for listings
+// and metrics.
 
 package lockd
 

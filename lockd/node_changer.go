@@ -1,5 +1,6 @@
-// This file removes and renames nodes. While other hosts have locks on or below a node, the state
-// refuses the command and recalls those locks, and this host retries.
+// This file removes and renames nodes, and changes their fences. While other hosts have locks on or
+// below a node, the state refuses to remove or rename it and recalls those locks, and this host
+// retries.
 
 package lockd
 
@@ -307,10 +308,9 @@ func (nc *nodeChanger) pin(inos []uint64, allowed *Lock) (unpin func(), err erro
 	}, nil
 }
 
-// This file changes fences. A holder on a partitioned host would never learn that its lock has
-// become fenced, so the host making the change first takes an EX try-lock. The try-lock fails if
-// any lock is in use, and recalls those that are only cached.
-
+// changeFence executes a command that changes a fence. A holder on a partitioned host would never
+// learn that its lock has become fenced, so the host making the change first takes an EX try-lock.
+// The try-lock fails if any lock is in use, and recalls those that are only cached.
 func (nc *nodeChanger) changeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 	// Try without the lock first: the state accepts the command if it changes nothing.
 	if _, err := nc.host.Execute(c, cmd); err != state.Busy {

@@ -1,5 +1,5 @@
 // This file revokes persistent locks: keyed locks, whose holders keep working through an outage,
-// and orphan locks.
+// orphan locks, and the slots of a host that has left the cluster.
 
 package lockd
 
@@ -136,6 +136,7 @@ func (ps *persistentLocks) removeOrphanLock(c *Call, p *state.PersistentLock) er
 	return err
 }
 
+// freeSlots frees the persistent slots of a host that has left the cluster.
 func (ps *persistentLocks) freeSlots(ctx context.Context, host string) (paths []string, err error) {
 	if _, err := ps.host.Barrier(nil); err != nil {
 		return nil, err
