@@ -163,7 +163,7 @@ func (cr *creator) claimCreation(cluster string, ignoreSilence bool) error {
 	return cmp.Or(errs...)
 }
 
-func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *clusterpb.AdmitRequest, ignoreSilence bool) error {
+func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.HostDescription, req *clusterpb.AdmitRequest, ignoreSilence bool) error {
 	c, err := cr.roster.port.Connect(ctx, m.Address)
 	if err != nil && ignoreSilence {
 		cr.log.Debug("cannot ask a host whether it is creating a cluster", "at", m.Address, "err", err)
@@ -258,7 +258,7 @@ func errSilentHost(reason error) error {
 		"if you are sure that none of them has a cluster, pass --%s on one host only", reason, AllowSecondClusterFlag)
 }
 
-func errClusterExists(m gossip.Member) error {
+func errClusterExists(m gossip.HostDescription) error {
 	return errors.New("a cluster already exists: host " + printable(m.Name) + " at " + printable(m.Address) +
 		" is a member; this host will join it " +
 		"(if not, see this host's log)")

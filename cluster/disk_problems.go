@@ -10,16 +10,16 @@ import (
 // diskProblem is a condition of one host's disk that can affect programs on all hosts. Each host
 // therefore publishes it by gossip, and the others report it too.
 type diskProblem struct {
-	affectsSelf   func(*roster) bool
-	affectsMember func(gossip.Member) bool
+	affectsSelf func(*roster) bool
+	affectsHost func(gossip.HostDescription) bool
 
 	// Log messages:
 	ownWarning, otherWarning, recovery string
 }
 
 var fullDisk = diskProblem{
-	affectsSelf:   func(r *roster) bool { return r.space.full.Load() },
-	affectsMember: func(m gossip.Member) bool { return m.DiskFull },
+	affectsSelf: func(r *roster) bool { return r.space.full.Load() },
+	affectsHost: func(m gossip.HostDescription) bool { return m.DiskFull },
 	ownWarning: "the disk of the data directory is full: new files and larger values are refused here, and on all hosts while this one is the leader; " +
 		"free some space",
 	otherWarning: "the disk of another host is full: new files and larger values are refused there, and here if it is the leader",
@@ -27,8 +27,8 @@ var fullDisk = diskProblem{
 }
 
 var slowDisk = diskProblem{
-	affectsSelf:   func(r *roster) bool { return r.data.IsSlow() },
-	affectsMember: func(m gossip.Member) bool { return m.DiskSlow },
+	affectsSelf: func(r *roster) bool { return r.data.IsSlow() },
+	affectsHost: func(m gossip.HostDescription) bool { return m.DiskSlow },
 	ownWarning: "the disk of the data directory is slow: a sync took more than " + storage.SlowAppend.String() +
 		", which delays locks and can make hosts lose them; move the data directory to a faster disk, or raise --session-ttl",
 	otherWarning: "the disk of another host is slow, which can delay locks here too, and make this host lose them",
@@ -44,13 +44,13 @@ func (n *Node) FullDisks() []string { return fullDisk.affectedHosts(n.roster, n.
 func (n *Node) SlowDisks() []string { return slowDisk.affectedHosts(n.roster, n.roster.otherHosts()) }
 
 // affectedHosts returns the sorted names of the running hosts that have the problem.
-func (p diskProblem) affectedHosts(r *roster, others []gossip.Member) []string {
+func (p diskProblem) affectedHosts(r *roster, others []gossip.HostDescription) []string {
 	var names []string
 	if p.affectsSelf(r) {
 		names = append(names, r.Name())
 	}
 	for _, m := range others {
-		if p.affectsMember(m) && m.State == gossip.Alive {
+		if p.affectsHost(m) && m.State == gossip.Alive {
 			names = append(names, printable(m.Name))
 		}
 	}
@@ -66,7 +66,7 @@ type diskReporter struct {
 	reported []string // names of the hosts last reported to have the problem
 }
 
-func (r *diskReporter) report(others []gossip.Member) {
+func (r *diskReporter) report(others []gossip.HostDescription) {
 	affected := r.problem.affectedHosts(r.roster, others)
 	if slices.Equal(affected, r.reported) {
 		return

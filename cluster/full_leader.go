@@ -48,7 +48,7 @@ func (k *leadershipManager) yieldIfFull(l *leadership) {
 
 // hasFullDisk reports whether another host is alive and has announced that its disk is full.
 func (c *census) hasFullDisk(id raft.ServerID) bool {
-	return c.members[string(id)].DiskFull && c.hostState(string(id)) == StateAlive
+	return c.descriptions[string(id)].DiskFull && c.hostState(string(id)) == StateAlive
 }
 
 // longestTTL returns the longest TTL of any session.

@@ -8,20 +8,20 @@ import (
 // census is a point-in-time index of what gossip and the replicated state say about all hosts.
 // Building it takes time proportional to the number of hosts; each lookup then takes constant time.
 type census struct {
-	roster   *roster
-	view     *state.View
-	members  map[string]gossip.Member // by host ID
-	sessions map[string]uint64        // newest session ID, by host name
+	roster       *roster
+	view         *state.View
+	descriptions map[string]gossip.HostDescription // by host ID
+	sessions     map[string]uint64                 // newest session ID, by host name
 }
 
 func (r *roster) takeCensus() *census {
 	others := r.otherHosts()
 	c := &census{
-		roster: r, view: r.replica.view(), members: make(map[string]gossip.Member, len(others)),
+		roster: r, view: r.replica.view(), descriptions: make(map[string]gossip.HostDescription, len(others)),
 		sessions: make(map[string]uint64, len(others)),
 	}
 	for _, m := range others {
-		c.members[m.ID] = m
+		c.descriptions[m.ID] = m
 	}
 	for s := range c.view.Sessions() {
 		c.sessions[s.Host] = s.ID
@@ -38,7 +38,7 @@ func (c *census) hostState(id string) HostState {
 		return StateAlive
 	}
 	state := StateFailed
-	if m, found := c.members[id]; found {
+	if m, found := c.descriptions[id]; found {
 		state = gossipStates[m.State]
 	}
 	if h, listed := c.view.Host(id); state == StateAlive || !listed || c.sessions[h.Name] == 0 {
@@ -62,7 +62,7 @@ func (c *census) votePreferenceOf(id string) (VotePreference, string) {
 	if id == c.roster.id() {
 		return c.roster.config.Vote, c.roster.config.Zone
 	}
-	if m, found := c.members[id]; found {
+	if m, found := c.descriptions[id]; found {
 		return VotePreference(m.Vote), m.Zone
 	}
 	return VoteIfNeeded, ""
@@ -73,5 +73,5 @@ func (c *census) isWitness(id string) bool {
 	if id == c.roster.id() {
 		return c.roster.config.Witness
 	}
-	return c.members[id].Witness
+	return c.descriptions[id].Witness
 }

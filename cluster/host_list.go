@@ -58,8 +58,8 @@ func (n *Node) Hosts() []HostStatus {
 		h.DiskFull = slices.Contains(full, h.Name)
 		h.DiskSlow = slices.Contains(slow, h.Name)
 		h.Vote, h.Zone = census.votePreferenceOf(id)
-		h.Fence = census.members[id].Fence
-		h.Secrets = census.members[id].Secrets
+		h.Fence = census.descriptions[id].Fence
+		h.Secrets = census.descriptions[id].Secrets
 		if id == n.id() {
 			h.Fence = n.ownFence()
 			h.Secrets = n.config.Secrets

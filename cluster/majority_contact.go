@@ -34,7 +34,7 @@ func (n *Node) Contact() Contact {
 		return c
 	}
 
-	others := map[string]gossip.Member{}
+	others := map[string]gossip.HostDescription{}
 	for _, m := range n.roster.otherHosts() {
 		others[m.ID] = m
 	}

@@ -113,7 +113,7 @@ const maxPeers = 64
 
 // updatePeers updates the address book from gossip and the state, and saves the members' gossip
 // addresses to disk.
-func (w *memberWatcher) updatePeers(others []gossip.Member) {
+func (w *memberWatcher) updatePeers(others []gossip.HostDescription) {
 	view := w.replica.view()
 	w.roster.book.Update(others, view)
 

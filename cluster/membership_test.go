@@ -116,7 +116,7 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 	a.ready()
 	taken := g.host("a", a).start() // waits, since its name is taken
 	fixture.Eventually(t, "it knows of the cluster", func() bool {
-		return slices.ContainsFunc(taken.roster.otherHosts(), func(m gossip.Member) bool { return m.Cluster != "" })
+		return slices.ContainsFunc(taken.roster.otherHosts(), func(m gossip.HostDescription) bool { return m.Cluster != "" })
 	})
 	if err := storage.RequestInit(taken.config.Dir, storage.InitOptions{}); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
 		t.Errorf("RequestInit = %v, want an error that a cluster already exists", err)

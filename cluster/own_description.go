@@ -23,11 +23,11 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	return req
 }
 
-// gossipMember returns the description of this host that gossip publishes. It omits the cluster ID
-// while the cluster is still being created, because no host could join it yet.
-func (r *roster) gossipMember() gossip.Member {
+// ownDescription returns the description of this host that gossip publishes. It omits the cluster
+// ID while the cluster is still being created, because no host could join it yet.
+func (r *roster) ownDescription() gossip.HostDescription {
 	id := r.Identity()
-	m := gossip.Member{
+	m := gossip.HostDescription{
 		ID: id.Host, Name: id.Name, Address: r.book.Own, Version: r.config.Version,
 		MaxFormatLevel: state.NewestLevel, Durable: r.data.IsLogOnDisk(), DiskFull: r.space.full.Load(),
 		Vote: string(r.config.Vote), Zone: r.config.Zone, Fence: r.ownFence(),
@@ -47,7 +47,7 @@ func (r *roster) updateGossip() {
 		return
 	}
 	r.goroutines.Go(func() {
-		if err := r.gossip.UpdateSelf(r.gossipMember()); err != nil {
+		if err := r.gossip.UpdateSelf(r.ownDescription()); err != nil {
 			r.log.Debug("cannot announce a change to this host by gossip", "err", err)
 		}
 	})

@@ -124,11 +124,11 @@ func hasSession(view *state.View, name string) bool {
 }
 
 // otherHosts returns the other hosts that gossip knows about, or nil if gossip is disabled.
-func (r *roster) otherHosts() []gossip.Member {
+func (r *roster) otherHosts() []gossip.HostDescription {
 	if r.gossip == nil {
 		return nil
 	}
-	return r.gossip.Members()
+	return r.gossip.Hosts()
 }
 
 // hostState reports whether a host appears to be alive, based on gossip and on whether it has a

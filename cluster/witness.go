@@ -39,5 +39,5 @@ func (r *roster) servingVoters() (list []raft.ServerID) {
 // hasWitnessOrFullDisk reports whether any other host is a witness or has a full disk. Such a host
 // is a poor target for a leadership transfer, because it would only pass leadership on.
 func (r *roster) hasWitnessOrFullDisk() bool {
-	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness || m.DiskFull })
+	return slices.ContainsFunc(r.otherHosts(), func(m gossip.HostDescription) bool { return m.Witness || m.DiskFull })
 }

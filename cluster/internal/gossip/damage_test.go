@@ -43,7 +43,7 @@ func startTapped(t *testing.T, ip, id string, keys [][]byte, join ...string) (*G
 	}
 	go tap.forward(g.transport.closed)
 	t.Cleanup(func() { g.Close() })
-	if err := g.Start(Member{ID: id, Cluster: "x"}, func() []string { return join }); err != nil {
+	if err := g.Start(HostDescription{ID: id, Cluster: "x"}, func() []string { return join }); err != nil {
 		t.Fatal(err)
 	}
 	return g, tap
@@ -158,7 +158,7 @@ func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 			waitForMembers(t, a, map[string]string{"b": "x", "c": "x"})
 			c.Leave()
 			waitForMembers(t, a, map[string]string{"b": "x"})
-			if err := b.UpdateSelf(Member{ID: "b", Cluster: "x", Name: "two"}); err != nil {
+			if err := b.UpdateSelf(HostDescription{ID: "b", Cluster: "x", Name: "two"}); err != nil {
 				t.Fatal(err)
 			}
 			if err := b.join(a.Addr()); err != nil {

@@ -2,7 +2,7 @@
 // failed. A host's ID is its serf member name, and its other properties are serf tags. Gossip
 // provides only hints: Raft decides which hosts are members and which one is the leader.
 //
-//	Join addresses ──► serf (UDP and TCP, one port) ──► Members, Changed
+//	Join addresses ──► serf (UDP and TCP, one port) ──► Hosts, Changed
 //
 // [Listen] opens the port and returns a [Gossip], and [Gossip.Start] starts gossiping.
 //

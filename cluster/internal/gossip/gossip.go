@@ -26,7 +26,7 @@ type Config struct {
 	// Keys are the encryption keys, each 16, 24 or 32 bytes long. All of them decrypt, and the
 	// first encrypts. If nil, gossip is not encrypted.
 	Keys    [][]byte
-	Secrets string       // see Member.Secrets
+	Secrets string       // see HostDescription.Secrets
 	Cluster string       // the cluster that this host is to join; empty for any
 	Join    []string     // addresses of hosts in the cluster that this host belongs in
 	Logger  *slog.Logger // nil: slog.Default()
@@ -54,15 +54,15 @@ const (
 	forgetAfter       = 24 * time.Hour
 	tcpTimeout        = 3 * time.Second
 	leaveTimeout      = time.Second // for each of the two steps of a leave
-	// maxMembers caps the result of Members, to bound the cost of a flood of fake members.
-	maxMembers = 1 << 15
+	// maxHosts caps the result of Hosts, to bound the cost of a flood of fake members.
+	maxHosts = 1 << 15
 )
 
 // Gossip is this host's membership in the gossip pool.
 type Gossip struct {
-	// ConfirmCopy contacts the peer at the given Member.Address, and reports whether the response
-	// shows that this host is a clone. A clone is a host that runs a separate cluster from a copy
-	// of another host's data directory. ConfirmCopy is optional, and must be set before Start.
+	// ConfirmCopy contacts the peer at the given HostDescription.Address, and reports whether the
+	// response shows that this host is a clone. A clone is a host that runs a separate cluster from a
+	// copy of another host's data directory. ConfirmCopy is optional, and must be set before Start.
 	ConfirmCopy func(address string) bool
 	// OnOtherCluster is called when this host rejects the member list of another cluster that has
 	// several hosts, with the IP address of one of them. It is optional, and must be set before Start.
@@ -76,10 +76,10 @@ type Gossip struct {
 	advertise net.IP
 	port      int
 
-	self         atomic.Pointer[Member]
+	self         atomic.Pointer[HostDescription]
 	joinError    atomic.Pointer[string] // see JoinError
 	lastOtherKey atomic.Pointer[otherKeyMessage]
-	duplicate    atomic.Pointer[Member] // last member seen with our ID but another address
+	duplicate    atomic.Pointer[HostDescription] // last member seen with our ID but another address
 	lastAttempt  atomic.Pointer[joinAttempt]
 	resolvedJoin atomic.Pointer[[]string] // Config.Join, resolved
 	// hasJoinResponse is set once a host in Config.Join has responded, or if Config.Join names only
@@ -163,13 +163,13 @@ func bindError(ip net.IP, port int, err error) error {
 // Addr returns the address that other hosts use.
 func (g *Gossip) Addr() string { return net.JoinHostPort(g.advertise.String(), strconv.Itoa(g.port)) }
 
-// Changed returns a channel that is signaled when the result of Members may have changed.
+// Changed returns a channel that is signaled when the result of Hosts may have changed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
 // Start starts gossiping, and must be called only once. self describes this host to the others. The
 // joinAddresses callback returns the addresses of the other members, which this host joins in
 // addition to those in Config.Join. The callback is called repeatedly and must return quickly.
-func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
+func (g *Gossip) Start(self HostDescription, joinAddresses func() []string) error {
 	g.self.Store(&self)
 
 	m, err := g.memberlistConfig()
@@ -230,7 +230,7 @@ func (g *Gossip) memberlistConfig() (*memberlist.Config, error) {
 	return m, nil
 }
 
-func (g *Gossip) serfConfig(self Member, m *memberlist.Config) *serf.Config {
+func (g *Gossip) serfConfig(self HostDescription, m *memberlist.Config) *serf.Config {
 	c := serf.DefaultConfig()
 	c.NodeName = self.ID
 	c.Tags = g.tagsOf(self)
@@ -269,7 +269,7 @@ func (d membershipOnly) NotifyMsg(message []byte) {
 }
 
 // UpdateSelf publishes this host's properties, if they have changed.
-func (g *Gossip) UpdateSelf(self Member) error {
+func (g *Gossip) UpdateSelf(self HostDescription) error {
 	if *g.self.Swap(&self) == self {
 		return nil
 	}

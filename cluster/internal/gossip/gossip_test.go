@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-func start(t *testing.T, ip string, self Member, key []byte, join ...*Gossip) *Gossip {
+func start(t *testing.T, ip string, self HostDescription, key []byte, join ...*Gossip) *Gossip {
 	t.Helper()
 	return startLogging(t, slog.DiscardHandler, ip, self, key, join...)
 }
 
-func startLogging(t *testing.T, log slog.Handler, ip string, self Member, key []byte, join ...*Gossip) *Gossip {
+func startLogging(t *testing.T, log slog.Handler, ip string, self HostDescription, key []byte, join ...*Gossip) *Gossip {
 	t.Helper()
 	c := Config{Bind: ip + ":0", Logger: slog.New(log), Fast: true}
 	if key != nil {
@@ -44,7 +44,7 @@ func waitForMembers(t *testing.T, g *Gossip, want map[string]string) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		got := map[string]string{}
-		for _, m := range g.Members() {
+		for _, m := range g.Hosts() {
 			if m.State == Alive {
 				got[m.ID] = m.Cluster
 			}
@@ -63,15 +63,15 @@ func waitForMembers(t *testing.T, g *Gossip, want map[string]string) {
 }
 
 func TestMembersHaveTheirProperties(t *testing.T) {
-	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x", Name: "one", Address: "127.0.11.60:1", Version: "v", Durable: true}, nil)
-	b := start(t, "127.0.11.61", Member{ID: "b"}, nil, a)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a", Cluster: "x", Name: "one", Address: "127.0.11.60:1", Version: "v", Durable: true}, nil)
+	b := start(t, "127.0.11.61", HostDescription{ID: "b"}, nil, a)
 	waitForMembers(t, a, map[string]string{"b": ""})
 	waitForMembers(t, b, map[string]string{"a": "x"})
-	want := Member{ID: "a", Cluster: "x", Name: "one", Address: "127.0.11.60:1", Version: "v", Durable: true, Gossip: a.Addr()}
-	if m := b.Members()[0]; m != want {
+	want := HostDescription{ID: "a", Cluster: "x", Name: "one", Address: "127.0.11.60:1", Version: "v", Durable: true, Gossip: a.Addr()}
+	if m := b.Hosts()[0]; m != want {
 		t.Errorf("member = %+v, want %+v", m, want)
 	}
-	if err := b.UpdateSelf(Member{ID: "b", Cluster: "x"}); err != nil {
+	if err := b.UpdateSelf(HostDescription{ID: "b", Cluster: "x"}); err != nil {
 		t.Fatal(err)
 	}
 	waitForMembers(t, a, map[string]string{"b": "x"})
@@ -80,13 +80,13 @@ func TestMembersHaveTheirProperties(t *testing.T) {
 // TestClustersNeverMerge checks that two clusters do not learn about each other through a host that
 // has no cluster and knows members of both.
 func TestClustersNeverMerge(t *testing.T) {
-	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
-	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "y"}, nil, a)
-	w := start(t, "127.0.11.62", Member{ID: "w"}, nil, a, b)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a", Cluster: "x"}, nil)
+	b := start(t, "127.0.11.61", HostDescription{ID: "b", Cluster: "y"}, nil, a)
+	w := start(t, "127.0.11.62", HostDescription{ID: "w"}, nil, a, b)
 	waitForMembers(t, w, map[string]string{"a": "x", "b": "y"})
 	waitForMembers(t, a, map[string]string{"w": ""})
 	waitForMembers(t, b, map[string]string{"w": ""})
-	c := start(t, "127.0.11.63", Member{ID: "c", Cluster: "y"}, nil, w)
+	c := start(t, "127.0.11.63", HostDescription{ID: "c", Cluster: "y"}, nil, w)
 	// Wait until the news of c has spread, through w or directly.
 	waitForMembers(t, b, map[string]string{"w": "", "c": "y"})
 	waitForMembers(t, c, map[string]string{"w": "", "b": "y"})
@@ -99,7 +99,7 @@ func TestClustersNeverMerge(t *testing.T) {
 }
 
 func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
-	named := start(t, "127.0.11.60", Member{ID: "named", Cluster: "x"}, nil)
+	named := start(t, "127.0.11.60", HostDescription{ID: "named", Cluster: "x"}, nil)
 	w, err := Listen(Config{Bind: "127.0.11.61:0", Join: []string{named.Addr()}, Logger: slog.New(slog.DiscardHandler), Fast: true})
 	if err != nil {
 		t.Fatal(err)
@@ -112,10 +112,10 @@ func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
 		return ids
 	}
 	w.joinSlot <- struct{}{} // block joins, so that the caller makes contact first
-	if err := w.Start(Member{ID: "w"}, func() []string { return nil }); err != nil {
+	if err := w.Start(HostDescription{ID: "w"}, func() []string { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
+	start(t, "127.0.11.62", HostDescription{ID: "caller", Cluster: "y"}, nil, w)
 	waitForMembers(t, w, map[string]string{"caller": "y"})
 	if got := candidates(); got != nil {
 		t.Errorf("candidates before the named host responded = %v, want none", got)
@@ -134,10 +134,10 @@ func TestCallerIsNotJoinedWhileNamedHostIsDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { w.Close() })
-	if err := w.Start(Member{ID: "w"}, func() []string { return nil }); err != nil {
+	if err := w.Start(HostDescription{ID: "w"}, func() []string { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
+	start(t, "127.0.11.62", HostDescription{ID: "caller", Cluster: "y"}, nil, w)
 	waitForMembers(t, w, map[string]string{"caller": "y"})
 	if err := w.Rejoin(t.Context()); err == nil || err.Error() != "127.0.11.60:1 does not respond" {
 		t.Fatalf("Rejoin = %v, want an error that names the host", err)
@@ -149,10 +149,10 @@ func TestCallerIsNotJoinedWhileNamedHostIsDown(t *testing.T) {
 
 func TestOnlyHostsWithTheSameKeyMeet(t *testing.T) {
 	key := bytes.Repeat([]byte{1}, 32)
-	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, key)
-	start(t, "127.0.11.61", Member{ID: "b", Cluster: "x"}, bytes.Repeat([]byte{2}, 32), a)
-	start(t, "127.0.11.62", Member{ID: "c", Cluster: "x"}, nil, a)
-	d := start(t, "127.0.11.63", Member{ID: "d", Cluster: "x"}, key, a)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a", Cluster: "x"}, key)
+	start(t, "127.0.11.61", HostDescription{ID: "b", Cluster: "x"}, bytes.Repeat([]byte{2}, 32), a)
+	start(t, "127.0.11.62", HostDescription{ID: "c", Cluster: "x"}, nil, a)
+	d := start(t, "127.0.11.63", HostDescription{ID: "d", Cluster: "x"}, key, a)
 	waitForMembers(t, d, map[string]string{"a": "x"})
 	waitForMembers(t, a, map[string]string{"d": "x"})
 }
@@ -178,8 +178,8 @@ func TestKeyMismatchIsLogged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := make(logLines, 100)
-			a := startLogging(t, slog.NewTextHandler(log, nil), "127.0.11.60", Member{ID: "a", Cluster: "x"}, keys[0])
-			start(t, "127.0.11.61", Member{ID: "b", Cluster: "x"}, keys[1], a)
+			a := startLogging(t, slog.NewTextHandler(log, nil), "127.0.11.60", HostDescription{ID: "a", Cluster: "x"}, keys[0])
+			start(t, "127.0.11.61", HostDescription{ID: "b", Cluster: "x"}, keys[1], a)
 			for limit := time.After(30 * time.Second); ; {
 				select {
 				case line := <-log:
@@ -195,15 +195,15 @@ func TestKeyMismatchIsLogged(t *testing.T) {
 }
 
 func TestLeftAndFailedHosts(t *testing.T) {
-	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
-	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "x"}, nil, a)
-	c := start(t, "127.0.11.62", Member{ID: "c", Cluster: "x"}, nil, a)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a", Cluster: "x"}, nil)
+	b := start(t, "127.0.11.61", HostDescription{ID: "b", Cluster: "x"}, nil, a)
+	c := start(t, "127.0.11.62", HostDescription{ID: "c", Cluster: "x"}, nil, a)
 	waitForMembers(t, a, map[string]string{"b": "x", "c": "x"})
 	b.Leave()
 	_ = c.serf.Shutdown()
 	waitForMembers(t, a, map[string]string{})
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
-		m := a.Members()
+		m := a.Hosts()
 		if len(m) == 2 && m[0].State == Left && m[1].State == Failed {
 			break
 		}
@@ -212,12 +212,12 @@ func TestLeftAndFailedHosts(t *testing.T) {
 		}
 	}
 	// The failed host comes back at another address.
-	start(t, "127.0.11.63", Member{ID: "c", Cluster: "x"}, nil, a)
+	start(t, "127.0.11.63", HostDescription{ID: "c", Cluster: "x"}, nil, a)
 	waitForMembers(t, a, map[string]string{"c": "x"})
 }
 
 func TestListenOnAUsedPort(t *testing.T) {
-	a := start(t, "127.0.11.60", Member{ID: "a"}, nil)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a"}, nil)
 	if _, err := Listen(Config{Bind: a.Addr()}); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("Listen on a port in use = %v, want EADDRINUSE", err)
 	}
@@ -240,7 +240,7 @@ func TestLeave(t *testing.T) {
 			t.Cleanup(func() { g.Close() })
 			join = []string{all[0].Addr()}
 		}
-		if err := g.Start(Member{ID: id}, func() []string { return join }); err != nil {
+		if err := g.Start(HostDescription{ID: id}, func() []string { return join }); err != nil {
 			t.Fatal(err)
 		}
 		all = append(all, g)
@@ -260,11 +260,11 @@ func TestLeave(t *testing.T) {
 func waitForLeft(t *testing.T, g *Gossip, id string) {
 	t.Helper()
 	hasLeft := func() bool {
-		return slices.ContainsFunc(g.Members(), func(m Member) bool { return m.ID == id && m.State == Left })
+		return slices.ContainsFunc(g.Hosts(), func(m HostDescription) bool { return m.ID == id && m.State == Left })
 	}
 	for end := time.Now().Add(30 * time.Second); !hasLeft(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Errorf("%s has not left: %+v", id, g.Members())
+			t.Errorf("%s has not left: %+v", id, g.Hosts())
 			return
 		}
 	}
@@ -273,10 +273,10 @@ func waitForLeft(t *testing.T, g *Gossip, id string) {
 // TestLeaveRightAfterJoin checks that a host that leaves immediately after joining is seen as
 // having left, not as failed.
 func TestLeaveRightAfterJoin(t *testing.T) {
-	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a", Cluster: "x"}, nil)
 	for i := range 20 {
 		id := fmt.Sprint("b", i)
-		b := start(t, "127.0.11.61", Member{ID: id, Cluster: "x"}, nil, a)
+		b := start(t, "127.0.11.61", HostDescription{ID: id, Cluster: "x"}, nil, a)
 		waitForMembers(t, a, map[string]string{id: "x"})
 		b.Leave()
 		waitForMembers(t, a, nil)
@@ -289,17 +289,17 @@ func TestLeaveRightAfterJoin(t *testing.T) {
 // sender belongs to another cluster.
 func TestMergeWithANewHost(t *testing.T) {
 	g := new(Gossip)
-	g.self.Store(&Member{ID: "a", Cluster: "x"})
+	g.self.Store(&HostDescription{ID: "a", Cluster: "x"})
 	if err := g.NotifyMerge(nil); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestJoinErrorNamesOtherClusterThatKnowsWaitingHost(t *testing.T) {
-	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
-	start(t, "127.0.11.62", Member{ID: "w"}, nil, a)
+	a := start(t, "127.0.11.60", HostDescription{ID: "a", Cluster: "x"}, nil)
+	start(t, "127.0.11.62", HostDescription{ID: "w"}, nil, a)
 	waitForMembers(t, a, map[string]string{"w": ""})
-	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "y"}, nil, a)
+	b := start(t, "127.0.11.61", HostDescription{ID: "b", Cluster: "y"}, nil, a)
 	for end := time.Now().Add(30 * time.Second); !strings.Contains(b.JoinError(), a.Addr()+" belongs to another cluster"); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("JoinError = %q, want it to say that %s belongs to another cluster", b.JoinError(), a.Addr())

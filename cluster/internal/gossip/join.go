@@ -48,9 +48,9 @@ func (g *Gossip) CallerWithOtherKey() string {
 	return ip
 }
 
-// Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
+// Rejoin runs a round of join attempts immediately, so that JoinError and Hosts are up to date.
 // It returns an error if ctx is done first. If this host has no cluster, it also returns one unless
-// all hosts of Config.Join have responded. After an error, JoinError and Members may be missing a
+// all hosts of Config.Join have responded. After an error, JoinError and Hosts may be missing a
 // running host.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
@@ -74,10 +74,10 @@ var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet
 //
 // The hosts in Config.Join may have responded without any of them being in a cluster yet. In that
 // case, a member of any cluster qualifies.
-func (g *Gossip) JoinCandidates() []Member {
+func (g *Gossip) JoinCandidates() []HostDescription {
 	// Load these before the members, so that the member list is at least as recent.
 	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
-	members := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
+	members := slices.DeleteFunc(g.Hosts(), func(m HostDescription) bool { return m.Cluster == "" || m.State != Alive })
 
 	isNamed := map[string]bool{}
 	for _, m := range members {
@@ -89,7 +89,7 @@ func (g *Gossip) JoinCandidates() []Member {
 	if len(isNamed) == 0 && isAnswered {
 		return members
 	}
-	return slices.DeleteFunc(members, func(m Member) bool { return !isNamed[m.Cluster] })
+	return slices.DeleteFunc(members, func(m HostDescription) bool { return !isNamed[m.Cluster] })
 }
 
 // keepJoined is the goroutine that keeps this host in the gossip pool. It repeatedly tries each
@@ -201,7 +201,7 @@ func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	if g.hasJoinResponse.Load() {
 		return
 	}
-	for _, m := range g.Members() {
+	for _, m := range g.Hosts() {
 		if m.State == Alive {
 			joined = append(joined, m.Gossip)
 		}

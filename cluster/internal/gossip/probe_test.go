@@ -8,7 +8,7 @@ import (
 func TestProbeDoesNotBecomeAMember(t *testing.T) {
 	t.Parallel()
 	key := make([]byte, 32)
-	host := start(t, "127.0.0.1", Member{ID: "a"}, key)
+	host := start(t, "127.0.0.1", HostDescription{ID: "a"}, key)
 	prober, err := Listen(Config{Bind: "127.0.0.1:0", Keys: [][]byte{key}, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 // checkAllResponded returns an error unless all hosts of Config.Join have responded. It is given the
 // resolved entries, those that do not resolve, and the addresses that were just joined.
 func (g *Gossip) checkAllResponded(named [][]string, unresolved, joined []string) error {
-	for _, m := range g.Members() {
+	for _, m := range g.Hosts() {
 		if m.State == Alive {
 			joined = append(joined, m.Gossip)
 		}

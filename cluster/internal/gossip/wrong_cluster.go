@@ -68,7 +68,7 @@ func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	if own == "" || own == g.config.Cluster || len(g.config.Join) == 0 {
 		return true
 	}
-	for _, m := range g.Members() {
+	for _, m := range g.Hosts() {
 		if m.Cluster == own {
 			known = append(slices.Clip(known), m.Gossip)
 		}
@@ -92,7 +92,7 @@ func (g *Gossip) findOriginal() *unjoinableHost {
 	if !g.mayBeCopy() {
 		return nil
 	}
-	suspects := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
+	suspects := slices.DeleteFunc(g.Hosts(), func(m HostDescription) bool { return m.Cluster == "" || m.State != Alive })
 	if twin := g.duplicate.Load(); twin != nil {
 		suspects = slices.Insert(suspects, 0, *twin)
 	}
@@ -128,7 +128,7 @@ func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost)
 	}
 
 	was := g.check.wrongClusterHost.Load()
-	hasJoined := was != nil && slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Gossip == was.address })
+	hasJoined := was != nil && slices.ContainsFunc(g.Hosts(), func(m HostDescription) bool { return m.Gossip == was.address })
 	if hasJoined {
 		g.check.wrongClusterHost.Store(nil)
 	}

@@ -45,7 +45,7 @@ type addressSources struct {
 var _ raft.ServerAddressProvider = (*AddressBook)(nil)
 
 // Update refreshes the book from gossip and from the host list in view.
-func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
+func (a *AddressBook) Update(heard []gossip.HostDescription, view *state.View) {
 	sources := map[string]addressSources{}
 	for h := range view.Hosts() {
 		sources[h.ID] = addressSources{listed: h.Address}

@@ -22,13 +22,13 @@ func TestAddressesOfAllSources(t *testing.T) {
 		}
 		return s.View()
 	}
-	heard := func(address string) []gossip.Member {
+	heard := func(address string) []gossip.HostDescription {
 		if address == "" {
 			return nil
 		}
-		m := gossip.Member{State: gossip.Alive}
+		m := gossip.HostDescription{State: gossip.Alive}
 		m.ID, m.Address = "b", address
-		return []gossip.Member{m}
+		return []gossip.HostDescription{m}
 	}
 	a := &AddressBook{Self: "a"}
 	for i, step := range []struct{ heard, listed, want string }{

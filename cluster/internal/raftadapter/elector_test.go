@@ -202,9 +202,9 @@ func (h *elector) stand(within time.Duration) {
 
 // tell gives h the current addresses of all hosts, as gossip would.
 func (e *electorate) tell(h *elector) {
-	var heard []gossip.Member
+	var heard []gossip.HostDescription
 	for _, o := range e.hosts {
-		m := gossip.Member{State: gossip.Alive}
+		m := gossip.HostDescription{State: gossip.Alive}
 		m.ID, m.Address = string(o.id), string(at(o.ip))
 		heard = append(heard, m)
 	}

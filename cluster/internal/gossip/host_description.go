@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/serf/serf"
 )
 
-// State is the state of a member according to the gossip.
+// State is the state of a host according to the gossip.
 type State uint8
 
 const (
@@ -20,8 +20,8 @@ const (
 	Left         // announced that it is shutting down
 )
 
-// Member describes a host, as published by gossip.
-type Member struct {
+// A HostDescription is what gossip publishes about a host, which need not be a member of a cluster.
+type HostDescription struct {
 	ID             string // host ID
 	Cluster        string // ID of its cluster; empty if it is not in one yet
 	Name           string
@@ -36,13 +36,13 @@ type Member struct {
 	// DiskFull is set if the disk that holds the host's data directory is full.
 	DiskFull bool
 	DiskSlow bool   // that disk has recently been slow
-	Gossip   string // gossip ADDR:PORT; only set by Members
-	Secrets  string // identifies the host's shared secrets; only set by Members
-	State    State  // only set by Members
+	Gossip   string // gossip ADDR:PORT; only set by Hosts
+	Secrets  string // identifies the host's shared secrets; only set by Hosts
+	State    State  // only set by Hosts
 }
 
 // tagsOf encodes m, the description of this host, as serf tags.
-func (g *Gossip) tagsOf(m Member) map[string]string {
+func (g *Gossip) tagsOf(m HostDescription) map[string]string {
 	tags := map[string]string{
 		"cluster": m.Cluster, "name": m.Name, "addr": m.Address, "version": m.Version, "durable": strconv.FormatBool(m.Durable),
 		"reads": strconv.FormatUint(uint64(m.MaxFormatLevel), 10), "vote": m.Vote, "zone": m.Zone, "fence": m.Fence,
@@ -65,9 +65,9 @@ func (g *Gossip) tagsOf(m Member) map[string]string {
 // diskFullTag is the value of the "disk" tag while the host's disk is full.
 const diskFullTag = "full"
 
-func memberOf(m serf.Member) Member {
+func descriptionOf(m serf.Member) HostDescription {
 	reads, _ := strconv.ParseUint(m.Tags["reads"], 10, 32) // 0 if the tag is missing
-	return Member{
+	return HostDescription{
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], MaxFormatLevel: uint32(reads),
 		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag, DiskSlow: m.Tags["slow"] == "true",
 		Gossip: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), State: states[m.Status],
@@ -78,23 +78,23 @@ func memberOf(m serf.Member) Member {
 var states = map[serf.MemberStatus]State{serf.StatusAlive: Alive, serf.StatusLeaving: Alive, serf.StatusLeft: Left,
 	serf.StatusFailed: Failed}
 
-// Members returns the hosts that gossip has found, except this one, sorted by ID. It omits members
+// Hosts returns the hosts that gossip has found, except this one, sorted by ID. It omits members
 // of other clusters, but includes hosts that have not joined a cluster yet.
 //
 // If this host has not joined a cluster either, and Config.Cluster is empty, the result includes
 // members of all clusters.
-func (g *Gossip) Members() []Member {
+func (g *Gossip) Hosts() []HostDescription {
 	self, known := g.self.Load(), g.serf.Members()
-	all := slices.Grow([]Member(nil), max(len(known)-1, 0))
+	all := slices.Grow([]HostDescription(nil), max(len(known)-1, 0))
 	for _, s := range known {
-		m := memberOf(s)
+		m := descriptionOf(s)
 		if m.ID == self.ID || s.Status == serf.StatusNone || g.isOtherCluster(m.Cluster) {
 			continue
 		}
 		all = append(all, m)
 	}
-	slices.SortFunc(all, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	return all[:min(len(all), maxMembers)]
+	slices.SortFunc(all, func(a, b HostDescription) int { return cmp.Compare(a.ID, b.ID) })
+	return all[:min(len(all), maxHosts)]
 }
 
 // isOtherCluster reports whether id names a cluster other than the one that this host belongs to or
@@ -123,7 +123,7 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 
 	for _, m := range members {
 		if self := g.self.Load(); m.Name == self.ID && m.Tags["addr"] != self.Address {
-			g.duplicate.Store(new(memberOf(*m)))
+			g.duplicate.Store(new(descriptionOf(*m)))
 		}
 	}
 
@@ -133,7 +133,7 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 		}
 	}
 
-	if attempt := g.lastAttempt.Load(); attempt != nil && attempt.address == memberOf(*members[0]).Gossip {
+	if attempt := g.lastAttempt.Load(); attempt != nil && attempt.address == descriptionOf(*members[0]).Gossip {
 		attempt.isForeign.Store(true)
 	}
 	if len(members) > 1 {
