@@ -157,7 +157,7 @@ func printServices(w io.Writer, services []control.Service, now time.Time) error
 	return output.Table(w, rows)
 }
 
-func memberRow(service string, m control.Member, now time.Time) []string {
+func memberRow(service string, m control.ServiceMemberJSON, now time.Time) []string {
 	state := string(m.State)
 	if m.Health != "" {
 		state += "," + string(m.Health) // one word, for awk(1)

@@ -20,9 +20,9 @@ const pageServicesRead = 10_000
 // Services is the part of the status page that lists services and their members. It includes only
 // those that every user may read, and whose paths match the page's filter.
 type Services struct {
-	List    []Service `json:"list"`    // those that are down first, then by path
-	Members []Member  `json:"members"` // those that are not up first
-	More    bool      `json:"more"`    // the page leaves some out
+	List    []Service   `json:"list"`    // those that are down first, then by path
+	Members []MemberRow `json:"members"` // those that are not up first
+	More    bool        `json:"more"`    // the page leaves some out
 }
 
 // ServiceCounts holds the totals for all services, including those that the page hides. Like
@@ -48,9 +48,9 @@ type Service struct {
 	public []lockd.ServiceMember
 }
 
-// A Member is a row of `lockfs services`. Value and Reason are for display, so they are escaped,
+// A MemberRow is a row of `lockfs services`. Value and Reason are for display, so they are escaped,
 // and may be shortened.
-type Member struct {
+type MemberRow struct {
 	Path
 	State   lockd.MemberState `json:"state"`
 	Health  lockd.MemberState `json:"health,omitempty"`
@@ -129,7 +129,7 @@ func newService(v *state.View, s lockd.Service, mountFS *fs.FS) Service {
 // chooseServices returns up to pageRows services, and as many members, that match the filter.
 func chooseServices(rows []Service, filter string) *Services {
 	matching := []Service{} // non-nil, so that JSON shows []
-	up, others := []Member{}, []Member{}
+	up, others := []MemberRow{}, []MemberRow{}
 	memberCount := 0
 	for _, s := range rows {
 		if strings.Contains(s.Text, filter) {
@@ -146,7 +146,7 @@ func chooseServices(rows []Service, filter string) *Services {
 				list = &up
 			}
 			if len(*list) < pageRows {
-				*list = append(*list, newMember(prefix+m.Name, m))
+				*list = append(*list, newMemberRow(prefix+m.Name, m))
 			}
 		}
 	}
@@ -156,8 +156,8 @@ func chooseServices(rows []Service, filter string) *Services {
 	}
 }
 
-func newMember(path string, m lockd.ServiceMember) Member {
-	row := Member{Path: NewPath(path), State: m.State, Health: m.Health, Since: m.Since}
+func newMemberRow(path string, m lockd.ServiceMember) MemberRow {
+	row := MemberRow{Path: NewPath(path), State: m.State, Health: m.Health, Since: m.Since}
 	row.Value = NewPath(strings.TrimSuffix(string(m.Value), "\n")).Text
 	row.Reason = NewPath(m.Reason).Text
 	if m.Host != "" {

@@ -21,17 +21,17 @@ type ServiceList struct {
 
 // A Service is an element of `lockfs services --json`. For the fields that end in Bytes, see NonUTF8.
 type Service struct {
-	Path      string             `json:"path"`
-	PathBytes []byte             `json:"path-bytes,omitempty"`
-	State     lockd.ServiceState `json:"state"`
-	UID       uint32             `json:"uid"`
-	Listed    uint32             `json:"listed"`
-	Hidden    uint32             `json:"hidden"` // members that the caller may not read
-	Members   []Member           `json:"members"`
+	Path      string              `json:"path"`
+	PathBytes []byte              `json:"path-bytes,omitempty"`
+	State     lockd.ServiceState  `json:"state"`
+	UID       uint32              `json:"uid"`
+	Listed    uint32              `json:"listed"`
+	Hidden    uint32              `json:"hidden"` // members that the caller may not read
+	Members   []ServiceMemberJSON `json:"members"`
 }
 
-// A Member is a lockd.ServiceMember, as read from .lockfs/services.
-type Member struct {
+// A ServiceMemberJSON is a lockd.ServiceMember, as read from .lockfs/services and printed as JSON.
+type ServiceMemberJSON struct {
 	Name        string            `json:"name"`
 	NameBytes   []byte            `json:"name-bytes,omitempty"`
 	State       lockd.MemberState `json:"state"`
@@ -77,12 +77,12 @@ func parseService(f Fields) Service {
 	return Service{
 		Path: f.Get("path"), PathBytes: NonUTF8(f.Get("path")), State: lockd.ServiceState(f.Get("state")),
 		UID: f.number("uid"), Listed: f.number("listed"), Hidden: f.number("hidden"),
-		Members: []Member{}, // not nil, so that it encodes as [] in JSON
+		Members: []ServiceMemberJSON{}, // not nil, so that it encodes as [] in JSON
 	}
 }
 
-func parseMember(f Fields) Member {
-	return Member{
+func parseMember(f Fields) ServiceMemberJSON {
+	return ServiceMemberJSON{
 		Name: f.Get("name"), NameBytes: NonUTF8(f.Get("name")),
 		State: lockd.MemberState(f.Get("state")), Health: lockd.MemberState(f.Get("health")),
 		Value: f.Get("value"), ValueBytes: NonUTF8(f.Get("value")),

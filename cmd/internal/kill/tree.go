@@ -78,21 +78,21 @@ func (t *Tree) Close() {
 // t.Parents. A member that has been found once stays in the tree even if it is reparented.
 func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
 
-// A Member describes a process in a Tree.
-type Member struct {
+// A ListedProcess describes a process in a Tree.
+type ListedProcess struct {
 	PID, Parent int
 	Name        string // the command name, which may contain arbitrary bytes
 }
 
 // List returns the members that are alive and that the caller may signal, parents first.
-func (t *Tree) List() (members []Member) {
+func (t *Tree) List() (list []ListedProcess) {
 	t.walk(func(p *Process) {
 		if p.liveness() == alive && p.signal(0) == nil {
 			status := p.status()
-			members = append(members, Member{PID: p.PID, Parent: status.number("PPid"), Name: status.text("Name")})
+			list = append(list, ListedProcess{PID: p.PID, Parent: status.number("PPid"), Name: status.text("Name")})
 		}
 	}, nil)
-	return members
+	return list
 }
 
 // Signal sends a signal once to each process in the tree, parents first.

@@ -36,28 +36,28 @@ func (l *victimList) addHolders(grant *dueGrant, holders []search.Holder) {
 	}
 }
 
-// name names those members that are new. Each process gets a line in the log and in the history. The
+// name names those processes that are new. Each process gets a line in the log and in the history. The
 // history also gets one for each further lock of a holder.
-func (l *victimList) name(members []kill.Member, grants []*dueGrant) {
+func (l *victimList) name(processes []kill.ListedProcess, grants []*dueGrant) {
 	now := boottime.Now()
 	var lines []byte
-	newcomers := map[int]kill.Member{}
-	for _, m := range members {
-		if l.isNamed[m.PID] {
+	newcomers := map[int]kill.ListedProcess{}
+	for _, p := range processes {
+		if l.isNamed[p.PID] {
 			continue
 		}
-		l.isNamed[m.PID] = true
-		newcomers[m.PID] = m
-		grant := l.findGrant(m, grants[0])
-		l.record(m, grant, now)
+		l.isNamed[p.PID] = true
+		newcomers[p.PID] = p
+		grant := l.findGrant(p, grants[0])
+		l.record(p, grant, now)
 		l.guard.log.Warn("terminated a process that would have kept working without its lock; "+optOut,
-			"path", grant.targets.Path, "pid", m.PID, "comm", m.Name, "why", grant.Data.Cause.String())
-		lines = append(lines, l.formatLine(m, grant)...)
+			"path", grant.targets.Path, "pid", p.PID, "comm", p.Name, "why", grant.Data.Cause.String())
+		lines = append(lines, l.formatLine(p, grant)...)
 	}
 	for _, grant := range grants {
 		first := int(grant.targets.Holders[0].PID)
-		if m, isNew := newcomers[first]; isNew && l.grantOf[first] != grant {
-			lines = append(lines, l.formatLine(m, grant)...)
+		if p, isNew := newcomers[first]; isNew && l.grantOf[first] != grant {
+			lines = append(lines, l.formatLine(p, grant)...)
 		}
 	}
 	if len(lines) > 0 {
@@ -67,33 +67,33 @@ func (l *victimList) name(members []kill.Member, grants []*dueGrant) {
 
 // findGrant returns the grant of a process or of its parent. An orphan has neither, and gets the
 // fallback.
-func (l *victimList) findGrant(m kill.Member, fallback *dueGrant) *dueGrant {
-	grant := l.grantOf[m.PID]
+func (l *victimList) findGrant(p kill.ListedProcess, fallback *dueGrant) *dueGrant {
+	grant := l.grantOf[p.PID]
 	if grant == nil {
-		grant = l.grantOf[m.Parent]
+		grant = l.grantOf[p.Parent]
 	}
 	if grant == nil {
 		grant = fallback
 	}
-	l.grantOf[m.PID] = grant
+	l.grantOf[p.PID] = grant
 	return grant
 }
 
-func (l *victimList) record(m kill.Member, grant *dueGrant, now time.Duration) {
-	victim := fencetable.Victim{File: grant.Data.File, Process: fencetable.Process{PID: uint32(m.PID), SeenAt: now}}
+func (l *victimList) record(p kill.ListedProcess, grant *dueGrant, now time.Duration) {
+	victim := fencetable.Victim{File: grant.Data.File, Process: fencetable.Process{PID: uint32(p.PID), SeenAt: now}}
 	record, err := fencetable.Add(l.guard.table, fencetable.Copy[fencetable.Victim]{Data: victim})
 	if err == nil { // otherwise only this guard knows of the process
 		l.records = append(l.records, record)
 	}
 }
 
-func (l *victimList) formatLine(m kill.Member, grant *dueGrant) []byte {
+func (l *victimList) formatLine(p kill.ListedProcess, grant *dueGrant) []byte {
 	if !grant.isCounted {
 		grant.isCounted = true
 		l.guard.table.Kills.Add(1)
 	}
 	h := Holder{
-		Host: l.guard.host, Path: grant.targets.Path, PID: uint32(m.PID), Comm: m.Name,
+		Host: l.guard.host, Path: grant.targets.Path, PID: uint32(p.PID), Comm: p.Name,
 		Mode: grant.Data.Mode, Token: grant.Data.Token, Parent: grant.Data.Parent,
 	}
 	return formatKill(&h, grant.Data.Cause.String()+"; "+optOut)
