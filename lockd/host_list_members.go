@@ -16,9 +16,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A Member is a file's registered member (see lockd/state/member.go), or else the holder of the PW
-// or EX lock during which its value was committed. The zero value means that the file has none.
-type Member struct {
+// A MemberProcess is the process that makes a file a member: the one that has registered it (see
+// lockd/state/member.go), or else the holder of the PW or EX lock during which its value was
+// committed. The zero value means that the file has none.
+type MemberProcess struct {
 	Host   string
 	PID    uint32 // 0 if the process is in a PID namespace that its daemon cannot see
 	Token  uint64
@@ -52,17 +53,17 @@ func (h *Host) NewMemberSearch(dir uint64) MemberSearch {
 // Find returns the member of each of the given files, which must come from s.View. It waits up to a
 // second for other hosts. If one does not answer, its members are those that were known before.
 // Unless isSync is set, the end of another host's lock shows only once its notice has arrived.
-func (s MemberSearch) Find(c *Call, files []*state.Node, isSync bool) []Member {
+func (s MemberSearch) Find(c *Call, files []*state.Node, isSync bool) []MemberProcess {
 	c.ParkOnce()
 	var local, remote []int // positions in files
 	var localInos []uint64
 	request := members.Request{View: s.View, WatchedSince: s.watchedSince, IsSync: isSync}
-	found := make([]Member, len(files))
+	found := make([]MemberProcess, len(files))
 	for i, n := range files {
 		switch m, session := n.Member, writingSession(s.View, n); {
 		case n.IsInMaintenance():
 		case m != nil:
-			found[i] = Member{Host: m.Host, PID: m.PID, Token: m.Token, IsAway: m.IsAway()}
+			found[i] = MemberProcess{Host: m.Host, PID: m.PID, Token: m.Token, IsAway: m.IsAway()}
 		case session == 0:
 		case session == s.session:
 			local = append(local, i)
@@ -75,12 +76,12 @@ func (s MemberSearch) Find(c *Call, files []*state.Node, isSync bool) []Member {
 
 	for i, w := range s.host.members.Find(request) {
 		if file := request.Files[i]; w.HasWritten(file.Node) {
-			found[remote[i]] = Member{Host: s.View.HostOf(file.Session), PID: w.PID, Token: w.Token}
+			found[remote[i]] = MemberProcess{Host: s.View.HostOf(file.Session), PID: w.PID, Token: w.Token}
 		}
 	}
 	for i, w := range s.host.localWriters(localInos) {
 		if w.HasWritten(files[local[i]]) {
-			found[local[i]] = Member{Host: s.host.cfg.Name, PID: w.PID, Token: w.Token}
+			found[local[i]] = MemberProcess{Host: s.host.cfg.Name, PID: w.PID, Token: w.Token}
 		}
 	}
 	return found

@@ -43,14 +43,14 @@ func (s *service) register(pid uint32, flags queue.Flags) *lockd.Lock {
 	return l
 }
 
-func (s *service) memberOn(h *lockd.Host) lockd.Member {
+func (s *service) memberOn(h *lockd.Host) lockd.MemberProcess {
 	synctest.Wait()
 	search := h.NewMemberSearch(s.dir)
 	return search.Find(nil, []*state.Node{search.View.Node(s.file)}, false)[0]
 }
 
 // mustFind checks the member on both hosts. No time passes, so it cannot rely on a report.
-func (s *service) mustFind(want lockd.Member) {
+func (s *service) mustFind(want lockd.MemberProcess) {
 	s.Helper()
 	for _, h := range []*lockd.Host{s.h, s.host2} {
 		if got := s.memberOn(h); got != want {
@@ -59,8 +59,8 @@ func (s *service) mustFind(want lockd.Member) {
 	}
 }
 
-func memberOf(l *lockd.Lock, pid uint32) lockd.Member {
-	return lockd.Member{Host: "host2", PID: pid, Token: l.Token()}
+func memberOf(l *lockd.Lock, pid uint32) lockd.MemberProcess {
+	return lockd.MemberProcess{Host: "host2", PID: pid, Token: l.Token()}
 }
 
 func TestMemberIsFoundBeforeAndAfterItsReport(t *testing.T) {
@@ -103,7 +103,7 @@ func TestEveryEndOfAMemberHasANoticeAndShowsWithIt(t *testing.T) {
 				lines(s.stream)
 
 				test.end(s, l)
-				s.mustFind(lockd.Member{})
+				s.mustFind(lockd.MemberProcess{})
 				if !s.stream.HasNotice() {
 					t.Error("the follower has no notice")
 				}
@@ -119,7 +119,7 @@ func TestSuccessorIsAMemberOnlyOnceItHasWritten(t *testing.T) {
 		s.host2.Release(first)
 
 		second := s.requestOn(s.host2, 8, lockd.Request{Ino: s.file, Mode: queue.EX}).mustEnd(nil).l
-		s.mustFind(lockd.Member{})
+		s.mustFind(lockd.MemberProcess{})
 		s.publishWithSkew(s.host2, second, -time.Hour)
 		s.mustFind(memberOf(second, 8))
 	})
@@ -129,7 +129,7 @@ func TestInvalidValueHasNoMember(t *testing.T) {
 	onService(t, func(s *service) {
 		l := s.register(7, 0)
 		s.must(s.host2.Invalidate(call(7), l, s.file))
-		s.mustFind(lockd.Member{})
+		s.mustFind(lockd.MemberProcess{})
 	})
 }
 
@@ -143,7 +143,7 @@ func TestMemberThatEndsBetweenTwoStreamsIsNotListed(t *testing.T) {
 		synctest.Wait()
 		s.host2.Release(l)
 		s.subscribe()
-		s.mustFind(lockd.Member{})
+		s.mustFind(lockd.MemberProcess{})
 	})
 }
 
@@ -157,7 +157,7 @@ func TestMemberThatEndsDuringASnapshotIsNotListed(t *testing.T) {
 		s.host2.Release(l)
 		synctest.Wait()
 		s.m.Restore()
-		s.mustFind(lockd.Member{})
+		s.mustFind(lockd.MemberProcess{})
 	})
 }
 
@@ -184,7 +184,7 @@ func TestEndedMemberOfAnUnreachableHostIsNotListed(t *testing.T) {
 		s.host2.Release(l)
 		synctest.Wait()
 		s.link.SetPartitioned(true) // before it withdraws the report
-		s.mustFind(lockd.Member{})
+		s.mustFind(lockd.MemberProcess{})
 		s.link.SetPartitioned(false)
 	})
 }

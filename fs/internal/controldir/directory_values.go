@@ -93,7 +93,7 @@ func listValues(v *state.View, dir uint64, user permission.User) (list valueList
 
 // appendValueLine does without keyValueWords, which would allocate several times for each of
 // thousands of lines.
-func appendValueLine(text []byte, v *state.View, name string, n *state.Node, member lockd.Member) []byte {
+func appendValueLine(text []byte, v *state.View, name string, n *state.Node, member lockd.MemberProcess) []byte {
 	text = appendString(text, "value name=", name)
 	text = appendNumber(text, " generation=", v.Generation(n))
 	if n.Invalid {

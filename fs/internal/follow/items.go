@@ -85,7 +85,7 @@ func findLeader(host *lockd.Host, c *lockd.Call, ino uint64) *item {
 	}
 
 	l := writers[0]
-	leader := &item{holder: lockd.Member{Host: l.Host, PID: cmp.Or(l.Tgid, l.PID), Token: l.Token}}
+	leader := &item{holder: lockd.MemberProcess{Host: l.Host, PID: cmp.Or(l.Tgid, l.PID), Token: l.Token}}
 	if l.Token == authorToken && !n.Invalid {
 		leader.value = n.Value
 	}

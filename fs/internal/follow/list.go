@@ -12,8 +12,8 @@ import (
 // An item is what a stream lists under a name.
 type item struct {
 	value  []byte
-	holder lockd.Member // zero in a list of values
-	isLock bool         // the holder is no registered member, so an outage ends it
+	holder lockd.MemberProcess // zero in a list of values
+	isLock bool                // the holder is no registered member, so an outage ends it
 }
 
 // A list has the items that a reader has been sent, and produces the lines that update them. It has

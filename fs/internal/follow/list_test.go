@@ -10,9 +10,9 @@ import (
 func TestListKeepsMissingHoldersAfterAnOutage(t *testing.T) {
 	const ttl = 10 * time.Second
 	holder := func(token uint64) *item {
-		return &item{value: []byte("a"), holder: lockd.Member{Host: "h", PID: 7, Token: token}, isLock: true}
+		return &item{value: []byte("a"), holder: lockd.MemberProcess{Host: "h", PID: 7, Token: token}, isLock: true}
 	}
-	registered := &item{value: []byte("a"), holder: lockd.Member{Host: "h", PID: 7, Token: 1}}
+	registered := &item{value: []byte("a"), holder: lockd.MemberProcess{Host: "h", PID: 7, Token: 1}}
 	const first, second, gone = "value name=m host=h pid=7 token=1 data=a\n", "value name=m host=h pid=7 token=2 data=a\n", "gone name=m\n"
 
 	type step struct {
