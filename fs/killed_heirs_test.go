@@ -14,7 +14,7 @@ func TestHeirCountsOnlyIfItOutlivesTheOpener(t *testing.T) {
 	log := lockdtest.New()
 	defer log.Close()
 	now := time.Hour
-	host := lockd.New(lockd.Config{Name: "test", Log: log.Member(), Now: func() int64 { return int64(now) }})
+	host := lockd.New(lockd.Config{Name: "test", Log: log.NewLink(), Now: func() int64 { return int64(now) }})
 	defer host.Close()
 	h := &handle{parts: &New(Options{Host: host}).handleParts, ino: 2, holderPID: opener}
 

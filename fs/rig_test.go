@@ -25,7 +25,7 @@ type rig struct {
 	stoppedAt  atomic.Int64 // if not 0, the host's clock stays at this reading
 	log        *lockdtest.Log
 	host       *lockd.Host
-	member     *lockdtest.Member
+	member     *lockdtest.Link
 	hostMounts *HostMounts
 	lock,
 	posix,
@@ -38,7 +38,7 @@ func newRig(tb testing.TB) *rig {
 	logger := slog.New(slog.NewTextHandler(io.Discard, nil))
 	log := lockdtest.New()
 	tb.Cleanup(log.Close)
-	r := &rig{tb: tb, log: log, member: log.Member()}
+	r := &rig{tb: tb, log: log, member: log.NewLink()}
 	start := time.Now()
 	r.host = lockd.New(lockd.Config{
 		Name: "test", Log: r.member, Logger: logger, OpTimeout: time.Second,

@@ -24,9 +24,9 @@ func seedOf(t *testing.T, round int) uint64 {
 // locks. Meanwhile, their connections to the log fail in both directions.
 type chaos struct {
 	*rig
-	hosts   []*lockd.Host
-	members []*lockdtest.Member
-	files   []uint64
+	hosts []*lockd.Host
+	links []*lockdtest.Link
+	files []uint64
 
 	mu     sync.Mutex
 	inside map[uint64]map[*lockd.Lock]*lockd.Host
@@ -57,12 +57,12 @@ var chaosConfig = lockd.Config{SessionTTL: 2 * time.Second, OpTimeout: time.Seco
 // begin adds two more hosts, and starts expiring sessions as a leader would.
 func (c *chaos) begin() {
 	c.log.StartExpiringSessions()
-	c.hosts, c.members = []*lockd.Host{c.h}, []*lockdtest.Member{c.m}
+	c.hosts, c.links = []*lockd.Host{c.h}, []*lockdtest.Link{c.m}
 	for _, name := range []string{"host2", "host3"} {
 		cfg := chaosConfig
 		cfg.Name = name
 		h, m := c.start(cfg)
-		c.hosts, c.members = append(c.hosts, h), append(c.members, m)
+		c.hosts, c.links = append(c.hosts, h), append(c.links, m)
 	}
 }
 
@@ -117,7 +117,7 @@ func (c *chaos) trouble(seed uint64) {
 		c.disturb(rnd)
 		time.Sleep(time.Duration(rnd.IntN(800)) * time.Millisecond)
 	}
-	for _, m := range c.members {
+	for _, m := range c.links {
 		m.SetPartitioned(false)
 		m.SetDeliveryPaused(false)
 		m.SetOutcomeFunc(nil)
@@ -144,7 +144,7 @@ func counter(value []byte) uint64 {
 
 // disturb injects or clears a random fault on one host's connection.
 func (c *chaos) disturb(rnd *rand.Rand) {
-	m := c.members[rnd.IntN(len(c.members))]
+	m := c.links[rnd.IntN(len(c.links))]
 	switch rnd.IntN(9) {
 	case 0:
 		m.SetPartitioned(true)

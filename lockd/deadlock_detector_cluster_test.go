@@ -18,22 +18,22 @@ import (
 // stuck only while it is waiting for a request or for a child.
 type many struct {
 	*rig
-	hosts   []*lockd.Host
-	members []*lockdtest.Member
-	procs   []*processes
+	hosts []*lockd.Host
+	links []*lockdtest.Link
+	procs []*processes
 }
 
 // hosts runs a test with n hosts in fake time.
 func hosts(t *testing.T, n int, f func(m *many)) {
 	t.Helper()
 	bubble(t, func(r *rig) {
-		m := &many{rig: r, hosts: []*lockd.Host{r.h}, members: []*lockdtest.Member{r.m}, procs: []*processes{r.procs}}
+		m := &many{rig: r, hosts: []*lockd.Host{r.h}, links: []*lockdtest.Link{r.m}, procs: []*processes{r.procs}}
 		r.procs.strict = true
 		for i := 1; i < n; i++ {
 			p := newProcesses()
 			p.strict = true
-			h, member := r.start(lockd.Config{Name: fmt.Sprintf("host%d", i+1), Processes: p})
-			m.hosts, m.members, m.procs = append(m.hosts, h), append(m.members, member), append(m.procs, p)
+			h, link := r.start(lockd.Config{Name: fmt.Sprintf("host%d", i+1), Processes: p})
+			m.hosts, m.links, m.procs = append(m.hosts, h), append(m.links, link), append(m.procs, p)
 		}
 		f(m)
 		if err := r.log.View().Check(); err != nil {
@@ -508,8 +508,8 @@ func TestSuspicionLastsWhileAHostIsPartitioned(t *testing.T) {
 		m.has(1, 2, b, queue.EX)
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Second)
-		m.members[1].SetDeliveryPaused(true)
-		m.members[1].SetPartitioned(true)
+		m.links[1].SetDeliveryPaused(true)
+		m.links[1].SetPartitioned(true)
 		session := m.hosts[1].Session()
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		time.Sleep(5 * time.Second)
@@ -522,8 +522,8 @@ func TestSuspicionLastsWhileAHostIsPartitioned(t *testing.T) {
 		if n := len(m.hosts[0].View().Suspicions()); n != 0 {
 			t.Errorf("%d suspicions are left", n)
 		}
-		m.members[1].SetPartitioned(false)
-		m.members[1].SetDeliveryPaused(false)
+		m.links[1].SetPartitioned(false)
+		m.links[1].SetDeliveryPaused(false)
 		y.mustWait()
 	})
 }
@@ -540,17 +540,17 @@ func TestDeadlockAfterSnapshot(t *testing.T) {
 				x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 				y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				if asked {
-					m.members[1].SetDeliveryPaused(true)
+					m.links[1].SetDeliveryPaused(true)
 					time.Sleep(time.Second)
 					y.mustWait()
 				} else {
-					m.members[1].SetDelay(100 * time.Millisecond)
+					m.links[1].SetDelay(100 * time.Millisecond)
 					for len(m.hosts[0].View().Deadlocks()) == 0 {
 						time.Sleep(time.Millisecond)
 					}
 					y.mustWait()
 				}
-				m.members[1].Restore()
+				m.links[1].Restore()
 				if victim, _ := m.oneVictim(x, y); victim != y {
 					t.Error("the victim is the older request, want the younger one")
 				}
@@ -664,17 +664,17 @@ func TestDeadlockMissingFromSnapshotIsFoundAgain(t *testing.T) {
 		m.has(1, 2, b, queue.EX)
 		m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		victim := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
-		m.members[1].SetDelay(100 * time.Millisecond)
+		m.links[1].SetDelay(100 * time.Millisecond)
 		for len(m.hosts[0].View().Deadlocks()) == 0 {
 			time.Sleep(time.Millisecond)
 		}
-		m.members[1].SetDeliveryPaused(true)
+		m.links[1].SetDeliveryPaused(true)
 		for i := range files {
 			m.requestFrom(0, uint32(100+i), lockd.Request{Ino: files[i^1], Mode: queue.EX})
 		}
 		time.Sleep(time.Second)
-		m.members[1].SetDelay(0)
-		m.members[1].Restore()
+		m.links[1].SetDelay(0)
+		m.links[1].Restore()
 		time.Sleep(5 * time.Second)
 		select {
 		case <-victim.done:

@@ -27,7 +27,7 @@ func (r *rig) makeKey(h *lockd.Host, dir uint64, name string) uint64 {
 func TestDistantHostGetsAHotKey(t *testing.T) {
 	for _, nearHosts := range []int{1, 2} {
 		bubble(t, func(r *rig) {
-			hosts, members := r.hosts(3)
+			hosts, links := r.hosts(3)
 			dir := r.makeEphemeralDir()
 			far := hosts[2]
 			turn := 0
@@ -43,10 +43,10 @@ func TestDistantHostGetsAHotKey(t *testing.T) {
 			}
 
 			synctest.Wait()
-			members[2].SetDeliveryPaused(true)
+			links[2].SetDeliveryPaused(true)
 			passKeyOn()
 			missed := r.requestOn(far, 2, lockd.Request{Ino: first, Mode: queue.EX})
-			members[2].SetDeliveryPaused(false)
+			links[2].SetDeliveryPaused(false)
 			missed.mustEnd(state.NotFound)
 			if !far.ShouldReserveKey(dir, "key") {
 				r.Fatal("the distant host did not notice its miss")

@@ -80,18 +80,18 @@ func TestAuthorLastsAsLongAsItsToken(t *testing.T) {
 
 func TestLaggingObserverDoesNotCreditAnOlderValue(t *testing.T) {
 	bubble(t, func(r *rig) {
-		observer, member := r.start(lockd.Config{Name: "host2"})
+		observer, link := r.start(lockd.Config{Name: "host2"})
 		r.h.Release(r.lock(r.make("/a"), queue.EX, 1)) // a lock that is used only once is not cached
 		l := r.lock(r.make("/a"), queue.EX, 1)
 		r.publishWithSkew(r.h, l, time.Hour)
 		r.h.Release(l)
 		synctest.Wait()
 
-		member.SetDeliveryPaused(true)
+		link.SetDeliveryPaused(true)
 		l = r.lock(l.Ino(), queue.EX, 2)
 		r.publishWithSkew(r.h, l, 0)
 		r.mustFindAuthor(l, false, observer)
-		member.SetDeliveryPaused(false)
+		link.SetDeliveryPaused(false)
 		r.mustFindAuthor(l, true, observer)
 	})
 }
@@ -99,22 +99,22 @@ func TestLaggingObserverDoesNotCreditAnOlderValue(t *testing.T) {
 // The writer's host applies the commit together with a later entry, which the observer lacks.
 func TestAuthorDoesNotDependOnBatches(t *testing.T) {
 	bubble(t, func(r *rig) {
-		writer, writerMember := r.start(lockd.Config{Name: "host2"})
-		observer, observerMember := r.start(lockd.Config{Name: "host3"})
+		writer, writerLink := r.start(lockd.Config{Name: "host2"})
+		observer, observerLink := r.start(lockd.Config{Name: "host3"})
 		l := r.requestOn(writer, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
 		time.Sleep(time.Second)
 
-		writerMember.SetDeliveryPaused(true)
+		writerLink.SetDeliveryPaused(true)
 		go r.publishWithSkew(writer, l, 0)
 		synctest.Wait()
-		observerMember.SetDeliveryPaused(true)
+		observerLink.SetDeliveryPaused(true)
 		r.make("/later")
 		synctest.Wait()
-		writerMember.BatchPendingEntries()
-		writerMember.SetDeliveryPaused(false)
+		writerLink.BatchPendingEntries()
+		writerLink.SetDeliveryPaused(false)
 
 		r.mustFindAuthor(l, true, observer)
-		observerMember.SetDeliveryPaused(false)
+		observerLink.SetDeliveryPaused(false)
 		r.mustFindAuthor(l, true, observer)
 	})
 }
@@ -136,7 +136,7 @@ func TestAuthorSurvivesAReloadOfItsHost(t *testing.T) {
 
 func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
 	bubble(t, func(r *rig) {
-		host2, member := r.start(lockd.Config{Name: "host2"})
+		host2, link := r.start(lockd.Config{Name: "host2"})
 		known := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
 		unknown := r.requestOn(host2, 2, lockd.Request{Ino: r.make("/b"), Mode: queue.EX}).mustEnd(nil).l
 		r.publishWithSkew(host2, known, 0)
@@ -144,11 +144,11 @@ func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
 		time.Sleep(time.Second)
 		r.mustFindAuthor(known, true, r.h)
 
-		member.SetPartitioned(true)
+		link.SetPartitioned(true)
 		r.takeOver(nil, func() {})
 		r.mustFindAuthor(known, true, r.h)
 		r.mustFindAuthor(unknown, false, r.h)
-		member.SetPartitioned(false)
+		link.SetPartitioned(false)
 		time.Sleep(time.Second)
 		r.mustFindAuthor(unknown, true, r.h)
 	})
@@ -156,15 +156,15 @@ func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
 
 func TestLateAnswerOfAWriterServesTheNextCaller(t *testing.T) {
 	bubble(t, func(r *rig) {
-		host2, member := r.start(lockd.Config{Name: "host2"})
+		host2, link := r.start(lockd.Config{Name: "host2"})
 		l := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
 		r.publishWithSkew(host2, l, 0)
 		time.Sleep(time.Second)
 
-		member.SetDeliveryPaused(true)
+		link.SetDeliveryPaused(true)
 		r.make("/b") // host2 cannot answer until it has this entry
 		r.mustFindAuthor(l, false, r.h)
-		member.SetDeliveryPaused(false)
+		link.SetDeliveryPaused(false)
 		synctest.Wait()
 		r.mustFindAuthor(l, true, r.h)
 	})
@@ -172,7 +172,7 @@ func TestLateAnswerOfAWriterServesTheNextCaller(t *testing.T) {
 
 func TestOnlyASyncCallerAsksAKnownAuthorAgain(t *testing.T) {
 	bubble(t, func(r *rig) {
-		host2, member := r.start(lockd.Config{Name: "host2"})
+		host2, link := r.start(lockd.Config{Name: "host2"})
 		l := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
 		r.publishWithSkew(host2, l, 0)
 		time.Sleep(time.Second)
@@ -180,11 +180,11 @@ func TestOnlyASyncCallerAsksAKnownAuthorAgain(t *testing.T) {
 
 		r.publishWithSkew(host2, l, 0)
 		synctest.Wait()
-		member.SetPartitioned(true)
+		link.SetPartitioned(true)
 		if token, _ := findAuthor(r.h, l.Ino(), false); token != l.Token() {
 			r.Errorf("the author's token is %d, want %d", token, l.Token())
 		}
 		r.mustFindAuthor(l, false, r.h)
-		member.SetPartitioned(false)
+		link.SetPartitioned(false)
 	})
 }

@@ -30,10 +30,10 @@ func (r *rig) mustShowTokens(ino uint64, want ...uint64) {
 // A handover is a key whose first leader, on host2, has been reported and shown on the rig's host.
 type handover struct {
 	*rig
-	host2  *lockd.Host
-	member *lockdtest.Member
-	ino    uint64
-	first  *lockd.Lock
+	host2 *lockd.Host
+	link  *lockdtest.Link
+	ino   uint64
+	first *lockd.Lock
 }
 
 // onHandovers runs a test with and without a value, because only a value makes a status ask for its
@@ -43,7 +43,7 @@ func onHandovers(t *testing.T, test func(h handover)) {
 		t.Run(name, func(t *testing.T) {
 			bubbleWith(t, lockd.Config{SessionTTL: time.Hour}, func(r *rig) {
 				h := handover{rig: r, ino: r.make("/a")}
-				h.host2, h.member = r.start(lockd.Config{Name: "host2", SessionTTL: time.Hour})
+				h.host2, h.link = r.start(lockd.Config{Name: "host2", SessionTTL: time.Hour})
 				h.first = h.requestOnHost2(1).mustEnd(nil).l
 				if hasValue {
 					r.publishWithSkew(h.host2, h.first, 0)
@@ -76,13 +76,13 @@ func (h handover) passToThisHost() (second *lockd.Lock, third *pendingCall) {
 
 func (h handover) stallHost2() {
 	synctest.Wait()
-	h.member.SetPartitioned(true)
-	h.member.SetDeliveryPaused(true)
+	h.link.SetPartitioned(true)
+	h.link.SetDeliveryPaused(true)
 }
 
 func (h handover) resumeHost2() {
-	h.member.SetPartitioned(false)
-	h.member.SetDeliveryPaused(false)
+	h.link.SetPartitioned(false)
+	h.link.SetDeliveryPaused(false)
 	time.Sleep(10 * time.Second)
 }
 
@@ -150,18 +150,18 @@ func TestStatusKeepsASuccessorThatItsStalledHostHasNotReported(t *testing.T) {
 
 func TestStatusShowsALeaderAgainThatItHasMissed(t *testing.T) {
 	bubble(t, func(r *rig) {
-		host2, member := r.start(lockd.Config{Name: "host2"})
+		host2, link := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		l := r.requestOn(host2, 1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
 		r.mustShowTokens(ino, l.Token())
-		member.SetPartitioned(true) // before the lock is reported
+		link.SetPartitioned(true) // before the lock is reported
 		r.mustShowTokens(ino)
 
-		member.SetPartitioned(false)
+		link.SetPartitioned(false)
 		time.Sleep(2 * time.Second)
 		r.mustShowTokens(ino, l.Token())
-		member.SetPartitioned(true)
+		link.SetPartitioned(true)
 		r.mustShowTokens(ino, l.Token())
-		member.SetPartitioned(false)
+		link.SetPartitioned(false)
 	})
 }

@@ -16,7 +16,7 @@ import (
 type service struct {
 	*rig
 	host2     *lockd.Host
-	link      *lockdtest.Member // of host2
+	link      *lockdtest.Link // of host2
 	dir, file uint64
 	stream    *notice.Subscription
 }

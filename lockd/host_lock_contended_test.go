@@ -15,22 +15,22 @@ import (
 )
 
 // hosts starts hosts until there are n, and returns them along with their connections to the log.
-func (r *rig) hosts(n int) (hosts []*lockd.Host, members []*lockdtest.Member) {
+func (r *rig) hosts(n int) (hosts []*lockd.Host, links []*lockdtest.Link) {
 	r.Helper()
-	hosts, members = []*lockd.Host{r.h}, []*lockdtest.Member{r.m}
+	hosts, links = []*lockd.Host{r.h}, []*lockdtest.Link{r.m}
 	for i := 2; i <= n; i++ {
 		h, m := r.start(lockd.Config{Name: fmt.Sprintf("host%d", i)})
-		hosts, members = append(hosts, h), append(members, m)
+		hosts, links = append(hosts, h), append(links, m)
 	}
-	return hosts, members
+	return hosts, links
 }
 
 // TestDirectoryLockIsGrantedAmidLocksBelow checks that neither side starves when three hosts
 // continuously take CW locks below a directory and a fourth requests EX on the directory.
 func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 	bubble(t, func(r *rig) {
-		hosts, members := r.hosts(4)
-		for _, m := range members {
+		hosts, links := r.hosts(4)
+		for _, m := range links {
 			m.SetDelay(300 * time.Microsecond)
 		}
 		dir := r.make("/d/")
@@ -176,9 +176,9 @@ func TestCohort(t *testing.T) {
 // one succeeds, and the others get the same inode and can lock it.
 func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	bubble(t, func(r *rig) {
-		hosts, members := r.hosts(3)
+		hosts, links := r.hosts(3)
 		for i := range 100 {
-			for k, m := range members {
+			for k, m := range links {
 				m.SetDelay(time.Duration((i+k)%3) * time.Millisecond)
 			}
 			name := fmt.Sprint("n", i)
@@ -277,14 +277,14 @@ func TestWithoutQuorum(t *testing.T) {
 func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()
-		hosts, members := r.hosts(2)
+		hosts, links := r.hosts(2)
 		dir, file, sub := r.make("/d/"), r.make("/d/f"), r.make("/d/sub/")
 		target := r.make("/d/target")
 		for _, ino := range []uint64{file, sub, target} {
 			hosts[1].Release(r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l)
 		}
-		members[1].SetPartitioned(true)
-		members[1].SetDeliveryPaused(true)
+		links[1].SetPartitioned(true)
+		links[1].SetDeliveryPaused(true)
 		remove := func(name string, dirs bool) error {
 			_, err := r.h.Remove(nil, &statepb.Remove{Parent: dir, Name: []byte(name), Dir: dirs})
 			return err
@@ -323,16 +323,16 @@ func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 // TestLockIsLostBeforeAnotherHostGetsIt checks, for several kinds of network failure, that an
 // isolated host loses its lock before another host gets it.
 func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
-	for name, cut := range map[string]func(m *lockdtest.Member){
-		"cut off":               func(m *lockdtest.Member) { m.SetPartitioned(true); m.SetDeliveryPaused(true) },
-		"hears nothing":         func(m *lockdtest.Member) { m.SetDeliveryPaused(true) },
-		"is not heard":          func(m *lockdtest.Member) { m.SetPartitioned(true) },
-		"hears everything late": func(m *lockdtest.Member) { m.SetDelay(3 * time.Second) },
+	for name, cut := range map[string]func(m *lockdtest.Link){
+		"cut off":               func(m *lockdtest.Link) { m.SetPartitioned(true); m.SetDeliveryPaused(true) },
+		"hears nothing":         func(m *lockdtest.Link) { m.SetDeliveryPaused(true) },
+		"is not heard":          func(m *lockdtest.Link) { m.SetPartitioned(true) },
+		"hears everything late": func(m *lockdtest.Link) { m.SetDelay(3 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(r *rig) {
 				r.log.StartExpiringSessions()
-				hosts, members := r.hosts(2)
+				hosts, links := r.hosts(2)
 				for n := range 10 {
 					ino := r.make(fmt.Sprintf("/a%d", n))
 					rec := &recorder{}
@@ -341,7 +341,7 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 						t.Fatal(err)
 					}
 					time.Sleep(time.Duration(n) * 97 * time.Millisecond)
-					cut(members[0])
+					cut(links[0])
 					begin := time.Now()
 					other := &lockd.Lock{}
 					if err := hosts[1].Lock(call(2), other, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil {
@@ -354,9 +354,9 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 						t.Errorf("failover took %v, want at most 30s", d)
 					}
 					hosts[1].Release(other)
-					members[0].SetPartitioned(false)
-					members[0].SetDeliveryPaused(false)
-					members[0].SetDelay(0)
+					links[0].SetPartitioned(false)
+					links[0].SetDeliveryPaused(false)
+					links[0].SetDelay(0)
 					r.h.Release(l)
 					// The host recovers on its own.
 					again := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
@@ -372,7 +372,7 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 func TestLockDelayBetweenHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()
-		hosts, members := r.hosts(3)
+		hosts, links := r.hosts(3)
 		ino := r.make("/a")
 		if _, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
 			Ino: ino, Name: []byte(state.XattrLockDelay), Value: []byte("20"),
@@ -381,8 +381,8 @@ func TestLockDelayBetweenHosts(t *testing.T) {
 		}
 		held := r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 		waiting := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		members[1].SetPartitioned(true)
-		members[1].SetDeliveryPaused(true)
+		links[1].SetPartitioned(true)
+		links[1].SetDeliveryPaused(true)
 		for hosts[1].CheckLock(held.l) == nil {
 			time.Sleep(10 * time.Millisecond)
 		}

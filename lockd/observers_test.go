@@ -23,7 +23,7 @@ func TestOnChangeOrigins(t *testing.T) {
 		hosts := make([]*lockd.Host, 2)
 		made := make([]map[string]any, 2)
 		for i := range hosts {
-			m := log.Member()
+			m := log.NewLink()
 			h := lockd.New(lockd.Config{Name: fmt.Sprint("host", i), Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 			m.Attach(h)
 			made[i] = map[string]any{}

@@ -132,9 +132,9 @@ func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
 func TestEphemeralKeysAreExclusiveAndLeaveNoFiles(t *testing.T) {
 	for seed := range uint64(20) {
 		bubble(t, func(r *rig) {
-			hosts, members := r.hosts(3)
+			hosts, links := r.hosts(3)
 			dir := r.makeEphemeralDir()
-			for i, m := range members {
+			for i, m := range links {
 				m.SetDelay(time.Duration(seed) * time.Duration(i) * 100 * time.Microsecond)
 			}
 			var holders [4]atomic.Int32
@@ -162,9 +162,9 @@ func TestEphemeralKeysAreExclusiveAndLeaveNoFiles(t *testing.T) {
 			}
 			for range 3 {
 				time.Sleep(50 * time.Millisecond)
-				members[seed%3].SetPartitioned(true)
+				links[seed%3].SetPartitioned(true)
 				time.Sleep(30 * time.Millisecond)
-				members[seed%3].SetPartitioned(false)
+				links[seed%3].SetPartitioned(false)
 			}
 			processes.Wait()
 			time.Sleep(time.Second)

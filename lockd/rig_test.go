@@ -34,7 +34,7 @@ type rig struct {
 	log   *lockdtest.Log
 	procs *processes
 	h     *lockd.Host
-	m     *lockdtest.Member
+	m     *lockdtest.Link
 }
 
 // bubble runs a test with one host, "host1", in a synctest bubble, where sleeping takes no real
@@ -52,7 +52,7 @@ func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 }
 
 // start adds a host.
-func (r *rig) start(cfg lockd.Config) (*lockd.Host, *lockdtest.Member) {
+func (r *rig) start(cfg lockd.Config) (*lockd.Host, *lockdtest.Link) {
 	r.Helper()
 	if cfg.Processes == nil {
 		cfg.Processes = r.procs

@@ -20,15 +20,15 @@ import (
 // renewal schedule, so that the leader can batch their renewals.
 func TestRenewalsConvergeOnOneSchedule(t *testing.T) {
 	bubble(t, func(r *rig) {
-		members := []*lockdtest.Member{r.m}
+		links := []*lockdtest.Link{r.m}
 		for i := range 4 {
 			time.Sleep(430 * time.Millisecond)
 			_, m := r.start(lockd.Config{Name: string(rune('b' + i))})
-			members = append(members, m)
+			links = append(links, m)
 		}
 		time.Sleep(10 * time.Second)
-		was := map[*lockdtest.Member]int{}
-		for _, m := range members {
+		was := map[*lockdtest.Link]int{}
+		for _, m := range links {
 			was[m] = m.Renewals()
 		}
 		rounds := 0
@@ -36,7 +36,7 @@ func TestRenewalsConvergeOnOneSchedule(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			synctest.Wait()
 			renewed := 0
-			for _, m := range members {
+			for _, m := range links {
 				if n := m.Renewals(); n != was[m] {
 					was[m] = n
 					renewed++
@@ -45,8 +45,8 @@ func TestRenewalsConvergeOnOneSchedule(t *testing.T) {
 			if renewed != 0 {
 				rounds++
 			}
-			if renewed != 0 && renewed != len(members) {
-				t.Errorf("%d of %d hosts renewed together, want all", renewed, len(members))
+			if renewed != 0 && renewed != len(links) {
+				t.Errorf("%d of %d hosts renewed together, want all", renewed, len(links))
 			}
 		}
 		if rounds < 4 || rounds > 6 {
@@ -277,7 +277,7 @@ func TestOnLost(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
-		m := log.Member()
+		m := log.NewLink()
 		h := lockd.New(lockd.Config{Name: "host1", Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 		m.Attach(h)
 		var lost, entries int
@@ -387,7 +387,7 @@ func TestSessionsOfAbandonedAttemptsAreClosed(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
-		m := log.Member()
+		m := log.NewLink()
 		h := lockd.New(lockd.Config{Name: "host1", Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 		m.Attach(h)
 		m.SetDeliveryPaused(true)
@@ -422,7 +422,7 @@ func TestSessionOpenIsRetriedAtSessionLimit(t *testing.T) {
 		if _, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{Sessions: 1}}}); err != nil {
 			t.Fatal(err)
 		}
-		m := r.log.Member()
+		m := r.log.NewLink()
 		h := lockd.New(lockd.Config{Name: "host2", Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 		m.Attach(h)
 		defer h.Close()
@@ -492,7 +492,7 @@ func TestStartErrors(t *testing.T) {
 		if err := lockd.New(lockd.Config{}).Start(context.Background()); err == nil {
 			t.Error("started without a log")
 		}
-		m := log.Member()
+		m := log.NewLink()
 		m.SetPartitioned(true)
 		h := lockd.New(lockd.Config{Name: "host1", Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 		m.Attach(h)

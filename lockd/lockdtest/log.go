@@ -2,11 +2,11 @@
 // [Log] applies encoded entries to a real state.State, in order and on its own goroutine, and
 // passes the changes to every host.
 //
-//	host a ─ Member ─┐                     ┌─ feed ─► host a.HandleEntry
+//	host a ── Link ──┐                     ┌─ feed ─► host a.HandleEntry
 //	                 ├─► entries ─► Apply ─┤
-//	host b ─ Member ─┘                     └─ feed ─► host b.HandleEntry
+//	host b ── Link ──┘                     └─ feed ─► host b.HandleEntry
 //
-// Each host has a [Member], through which a test can partition the host from the log in either
+// Each host has a [Link], through which a test can partition the host from the log in either
 // direction, delay its entries, and make its proposals fail.
 //
 // The Go API of this package has no compatibility promise.
@@ -33,7 +33,7 @@ var ErrNoLeader = errors.New("no leader")
 type Log struct {
 	mu       sync.Mutex
 	entries  []entry
-	members  []*Member
+	links    []*Link
 	state    *state.State
 	index    uint64
 	err      error
@@ -75,7 +75,7 @@ func (l *Log) View() *state.View {
 	return l.state.View()
 }
 
-// SetSpaceError makes CheckSpace return err on all members.
+// SetSpaceError makes CheckSpace return err on all links.
 func (l *Log) SetSpaceError(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,7 +122,7 @@ func (l *Log) run() {
 	}
 }
 
-// applyNext applies the next entry and passes its changes to the members. It returns false if no
+// applyNext applies the next entry and passes its changes to the links. It returns false if no
 // entry is waiting.
 func (l *Log) applyNext() bool {
 	l.mu.Lock()
@@ -141,7 +141,7 @@ func (l *Log) applyNext() bool {
 		panic(err)
 	}
 	a := appliedEntry{index: l.index, changes: changes, view: l.state.View()}
-	members, isLast := l.members, len(l.entries) == 0
+	links, isLast := l.links, len(l.entries) == 0
 	l.mu.Unlock()
 
 	e.done()
@@ -155,8 +155,8 @@ func (l *Log) applyNext() bool {
 		l.Command(next)
 	}
 
-	for _, m := range members {
-		m.feed(a)
+	for _, link := range links {
+		link.feed(a)
 	}
 	return true
 }
@@ -168,8 +168,8 @@ type appliedEntry struct {
 	view    *state.View
 }
 
-// Member is one host's connection to the log. It implements lockd.Log.
-type Member struct {
+// A Link is one host's connection to the log. It implements lockd.Log.
+type Link struct {
 	log *Log
 
 	// feedMu is held during calls to Host.HandleEntry and Host.HandleSnapshot. It must be acquired
@@ -187,7 +187,7 @@ type Member struct {
 	wake             chan struct{}
 }
 
-var _ lockd.Log = (*Member)(nil)
+var _ lockd.Log = (*Link)(nil)
 
 // Outcome says what happens to a proposal.
 type Outcome uint8
@@ -198,149 +198,149 @@ const (
 	StoreAndFail                // the log stores the entry, but the host gets an error
 )
 
-// Member creates a connection for a new host. Attach must be called before the host is started.
-func (l *Log) Member() *Member {
-	m := &Member{log: l, wake: make(chan struct{}, 1)}
+// NewLink creates a connection for a new host. Attach must be called before the host is started.
+func (l *Log) NewLink() *Link {
+	link := &Link{log: l, wake: make(chan struct{}, 1)}
 	l.work.Add(1)
-	go m.run()
-	return m
+	go link.run()
+	return link
 }
 
 // Attach connects h to the log, and initializes it with the current state.
-func (m *Member) Attach(h *lockd.Host) {
-	m.log.mu.Lock()
-	defer m.log.mu.Unlock()
-	m.mu.Lock()
-	m.host = h
-	m.mu.Unlock()
-	if v := m.log.state.View(); v.Index() > 0 {
+func (link *Link) Attach(h *lockd.Host) {
+	link.log.mu.Lock()
+	defer link.log.mu.Unlock()
+	link.mu.Lock()
+	link.host = h
+	link.mu.Unlock()
+	if v := link.log.state.View(); v.Index() > 0 {
 		h.HandleSnapshot(v)
 	}
-	m.log.members = append(m.log.members, m)
+	link.log.links = append(link.log.links, link)
 }
 
 // Replace connects the new host h in place of the current one, as in a reload. The new host
 // receives all undelivered and future entries.
-func (m *Member) Replace(h *lockd.Host) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.host = h
+func (link *Link) Replace(h *lockd.Host) {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	link.host = h
 }
 
 // Detach disconnects the host in both directions.
-func (m *Member) Detach() {
-	m.SetDeliveryPaused(true)
-	m.SetPartitioned(true)
+func (link *Link) Detach() {
+	link.SetDeliveryPaused(true)
+	link.SetPartitioned(true)
 }
 
 // SetPartitioned cuts or restores the connection from the host to the log. While it is cut,
 // proposals fail and renewals are lost, but applied entries are still delivered.
-func (m *Member) SetPartitioned(cut bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.partitioned = cut
+func (link *Link) SetPartitioned(cut bool) {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	link.partitioned = cut
 }
 
 // SetDeliveryPaused pauses or resumes the delivery of applied entries to the host.
-func (m *Member) SetDeliveryPaused(deaf bool) {
-	m.mu.Lock()
-	m.isDeliveryPaused = deaf
-	m.mu.Unlock()
-	wake(m.wake)
+func (link *Link) SetDeliveryPaused(deaf bool) {
+	link.mu.Lock()
+	link.isDeliveryPaused = deaf
+	link.mu.Unlock()
+	wake(link.wake)
 }
 
 // Restore discards the undelivered entries, gives the host a snapshot of the latest state instead,
 // and resumes delivery.
-func (m *Member) Restore() {
-	m.feedMu.Lock()
-	defer m.feedMu.Unlock()
-	m.log.mu.Lock()
-	m.mu.Lock()
-	m.outbox = nil
-	m.isDeliveryPaused = false
-	v, h := m.log.state.View(), m.host
-	m.mu.Unlock()
-	m.log.mu.Unlock()
+func (link *Link) Restore() {
+	link.feedMu.Lock()
+	defer link.feedMu.Unlock()
+	link.log.mu.Lock()
+	link.mu.Lock()
+	link.outbox = nil
+	link.isDeliveryPaused = false
+	v, h := link.log.state.View(), link.host
+	link.mu.Unlock()
+	link.log.mu.Unlock()
 	h.HandleSnapshot(v)
 }
 
 // SetDelay delays the delivery of each applied entry to the host by d.
-func (m *Member) SetDelay(d time.Duration) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.delay = d
+func (link *Link) SetDelay(d time.Duration) {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	link.delay = d
 }
 
 // SetOutcomeFunc sets the function that decides the outcome of each proposal. If it is nil, all
 // proposals are stored.
-func (m *Member) SetOutcomeFunc(f func(entry []byte) Outcome) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.outcomeFunc = f
+func (link *Link) SetOutcomeFunc(f func(entry []byte) Outcome) {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	link.outcomeFunc = f
 }
 
 // Proposals returns how many entries the host has proposed.
-func (m *Member) Proposals() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.proposals
+func (link *Link) Proposals() int {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	return link.proposals
 }
 
 // Renewals returns how many renewals the host has requested.
-func (m *Member) Renewals() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.renewals
+func (link *Link) Renewals() int {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	return link.renewals
 }
 
 // Propose implements lockd.Log.
-func (m *Member) Propose(data []byte, done func(error)) {
-	m.mu.Lock()
+func (link *Link) Propose(data []byte, done func(error)) {
+	link.mu.Lock()
 	fate := Store
-	if m.outcomeFunc != nil {
-		fate = m.outcomeFunc(data)
+	if link.outcomeFunc != nil {
+		fate = link.outcomeFunc(data)
 	}
-	if m.partitioned {
+	if link.partitioned {
 		fate = Drop
 	}
-	m.proposals++
-	m.mu.Unlock()
+	link.proposals++
+	link.mu.Unlock()
 
 	switch fate {
 	case Drop:
-		m.callAsync(func() { done(ErrNoLeader) })
+		link.callAsync(func() { done(ErrNoLeader) })
 	case StoreAndFail:
-		m.log.append(entry{data, func() { done(ErrNoLeader) }})
+		link.log.append(entry{data, func() { done(ErrNoLeader) }})
 	default:
-		m.log.append(entry{data, func() { done(nil) }})
+		link.log.append(entry{data, func() { done(nil) }})
 	}
 }
 
 // callAsync calls f on a new goroutine, which Log.Close waits for.
-func (m *Member) callAsync(f func()) {
-	m.log.work.Add(1)
+func (link *Link) callAsync(f func()) {
+	link.log.work.Add(1)
 	go func() {
-		defer m.log.work.Done()
+		defer link.log.work.Done()
 		f()
 	}()
 }
 
 // Renew implements lockd.Log.
-func (m *Member) Renew(session uint64, stamp int64) {
-	m.mu.Lock()
-	cut := m.partitioned
-	m.renewals++
-	m.mu.Unlock()
+func (link *Link) Renew(session uint64, stamp int64) {
+	link.mu.Lock()
+	cut := link.partitioned
+	link.renewals++
+	link.mu.Unlock()
 	if !cut {
-		m.log.Command(&statepb.Command{TimeUnixNs: time.Now().UnixNano(), Op: &statepb.Command_Renew{Renew: &statepb.Renew{
+		link.log.Command(&statepb.Command{TimeUnixNs: time.Now().UnixNano(), Op: &statepb.Command_Renew{Renew: &statepb.Renew{
 			Renewals: []*statepb.Renewal{{Session: session, Stamp: stamp}}, Now: time.Now().UnixNano(),
 		}}})
 	}
 }
 
 // ConfirmLock implements lockd.Log.
-func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (bool, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (bool, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return false, err
 	}
@@ -348,8 +348,8 @@ func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) 
 }
 
 // ListHolders implements lockd.Log.
-func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockSummary, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockSummary, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return nil, err
 	}
@@ -357,8 +357,8 @@ func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lo
 }
 
 // FindWriter implements lockd.Log.
-func (m *Member) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockSummary, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockSummary, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return nil, err
 	}
@@ -366,8 +366,8 @@ func (m *Member) FindWriter(ctx context.Context, host string, q lockd.WriterQuer
 }
 
 // FindWriters implements lockd.Log.
-func (m *Member) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return nil, err
 	}
@@ -375,8 +375,8 @@ func (m *Member) FindWriters(ctx context.Context, host string, q lockd.WritersQu
 }
 
 // RevokeLock implements lockd.Log.
-func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) (bool, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) RevokeLock(_ context.Context, host string, r lockd.Revocation) (bool, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return false, err
 	}
@@ -384,8 +384,8 @@ func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) 
 }
 
 // FindVictims implements lockd.Log.
-func (m *Member) FindVictims(_ context.Context, host string, ino uint64) (lockd.Victims, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) FindVictims(_ context.Context, host string, ino uint64) (lockd.Victims, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return lockd.Victims{}, err
 	}
@@ -393,8 +393,8 @@ func (m *Member) FindVictims(_ context.Context, host string, ino uint64) (lockd.
 }
 
 // History implements lockd.Log.
-func (m *Member) History(_ context.Context, host string, q history.Query) (history.Result, error) {
-	h, err := m.reachableHost(host)
+func (link *Link) History(_ context.Context, host string, q history.Query) (history.Result, error) {
+	h, err := link.reachableHost(host)
 	if err != nil {
 		return history.Result{}, err
 	}
@@ -403,14 +403,14 @@ func (m *Member) History(_ context.Context, host string, q history.Query) (histo
 
 // reachableHost returns the host with the given name. It fails if either that host or this one is
 // partitioned.
-func (m *Member) reachableHost(host string) (*lockd.Host, error) {
-	m.log.mu.Lock()
-	members := m.log.members
-	m.log.mu.Unlock()
-	if m.isPartitioned() {
+func (link *Link) reachableHost(host string) (*lockd.Host, error) {
+	link.log.mu.Lock()
+	links := link.log.links
+	link.log.mu.Unlock()
+	if link.isPartitioned() {
 		return nil, ErrNoLeader
 	}
-	for _, other := range members {
+	for _, other := range links {
 		if h := other.attachedHost(); h != nil && h.Name() == host && !other.isPartitioned() {
 			return h, nil
 		}
@@ -418,77 +418,77 @@ func (m *Member) reachableHost(host string) (*lockd.Host, error) {
 	return nil, ErrNoLeader
 }
 
-func (m *Member) isPartitioned() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.partitioned
+func (link *Link) isPartitioned() bool {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	return link.partitioned
 }
 
-func (m *Member) attachedHost() *lockd.Host {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.host
+func (link *Link) attachedHost() *lockd.Host {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	return link.host
 }
 
 // ReadIndex implements lockd.Log.
-func (m *Member) ReadIndex(done func(index uint64, err error)) {
-	if m.isPartitioned() {
+func (link *Link) ReadIndex(done func(index uint64, err error)) {
+	if link.isPartitioned() {
 		done(0, errors.New("the host is partitioned"))
 		return
 	}
-	m.log.mu.Lock()
-	index := m.log.state.View().Index()
-	m.log.mu.Unlock()
+	link.log.mu.Lock()
+	index := link.log.state.View().Index()
+	link.log.mu.Unlock()
 	done(index, nil)
 }
 
 // CheckSpace implements lockd.Log.
-func (m *Member) CheckSpace() error {
-	m.log.mu.Lock()
-	defer m.log.mu.Unlock()
-	return m.log.spaceErr
+func (link *Link) CheckSpace() error {
+	link.log.mu.Lock()
+	defer link.log.mu.Unlock()
+	return link.log.spaceErr
 }
 
 // BatchPendingEntries merges the entries that wait for delivery, so that the host gets one view
 // for all of them. Real hosts do that with a backlog, each at different points in the log.
-func (m *Member) BatchPendingEntries() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.outbox) == 0 {
+func (link *Link) BatchPendingEntries() {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	if len(link.outbox) == 0 {
 		return
 	}
 	var batch appliedEntry
-	for _, a := range m.outbox {
+	for _, a := range link.outbox {
 		batch = appliedEntry{index: a.index, changes: append(batch.changes, a.changes...), view: a.view}
 	}
-	m.outbox = []appliedEntry{batch}
+	link.outbox = []appliedEntry{batch}
 }
 
-func (m *Member) feed(a appliedEntry) {
-	m.mu.Lock()
-	m.outbox = append(m.outbox, a)
-	m.mu.Unlock()
-	wake(m.wake)
+func (link *Link) feed(a appliedEntry) {
+	link.mu.Lock()
+	link.outbox = append(link.outbox, a)
+	link.mu.Unlock()
+	wake(link.wake)
 }
 
 // run is the goroutine that passes applied entries to the host.
-func (m *Member) run() {
-	defer m.log.work.Done()
+func (link *Link) run() {
+	defer link.log.work.Done()
 	for {
 		select {
-		case <-m.log.stopped:
+		case <-link.log.stopped:
 			return
-		case <-m.wake:
+		case <-link.wake:
 		}
-		for m.deliverNext() {
+		for link.deliverNext() {
 		}
 	}
 }
 
-func (m *Member) deliverNext() bool {
-	m.mu.Lock()
-	delay, hasEntry := m.delay, !m.isDeliveryPaused && len(m.outbox) > 0
-	m.mu.Unlock()
+func (link *Link) deliverNext() bool {
+	link.mu.Lock()
+	delay, hasEntry := link.delay, !link.isDeliveryPaused && len(link.outbox) > 0
+	link.mu.Unlock()
 	if !hasEntry {
 		return false // do not fall through: an entry that arrives now would skip its delay
 	}
@@ -496,35 +496,35 @@ func (m *Member) deliverNext() bool {
 	if delay > 0 {
 		select {
 		case <-time.After(delay):
-		case <-m.log.stopped:
+		case <-link.log.stopped:
 			return false
 		}
 	}
 
-	m.feedMu.Lock()
-	defer m.feedMu.Unlock()
-	m.mu.Lock()
-	if m.isDeliveryPaused || len(m.outbox) == 0 {
-		m.mu.Unlock()
+	link.feedMu.Lock()
+	defer link.feedMu.Unlock()
+	link.mu.Lock()
+	if link.isDeliveryPaused || len(link.outbox) == 0 {
+		link.mu.Unlock()
 		return false
 	}
-	a, h := m.outbox[0], m.host
-	m.outbox = m.outbox[1:]
-	m.mu.Unlock()
+	a, h := link.outbox[0], link.host
+	link.outbox = link.outbox[1:]
+	link.mu.Unlock()
 	h.HandleEntry(a.index, a.changes, a.view)
 	return true
 }
 
 // Start starts a new log with a single host, and returns a function that closes both. cfg.Name
 // defaults to "host1", and cfg.Log is overwritten.
-func Start(cfg lockd.Config) (h *lockd.Host, m *Member, stop func(), err error) {
+func Start(cfg lockd.Config) (h *lockd.Host, link *Link, stop func(), err error) {
 	l := New()
-	h, m, err = l.Start(cfg)
+	h, link, err = l.Start(cfg)
 	if err != nil {
 		l.Close()
 		return nil, nil, nil, err
 	}
-	return h, m, func() {
+	return h, link, func() {
 		h.Close()
 		l.Close()
 	}, nil
@@ -532,15 +532,15 @@ func Start(cfg lockd.Config) (h *lockd.Host, m *Member, stop func(), err error) 
 
 // Start adds a host to the log and starts it. cfg.Name defaults to "host1", and cfg.Log is
 // overwritten.
-func (l *Log) Start(cfg lockd.Config) (*lockd.Host, *Member, error) {
-	m := l.Member()
+func (l *Log) Start(cfg lockd.Config) (*lockd.Host, *Link, error) {
+	link := l.NewLink()
 	if cfg.Name == "" {
 		cfg.Name = "host1"
 	}
-	cfg.Log = m
+	cfg.Log = link
 	h := lockd.New(cfg)
-	m.Attach(h)
+	link.Attach(h)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	return h, m, h.Start(ctx)
+	return h, link, h.Start(ctx)
 }

@@ -33,9 +33,9 @@ func newRig(t *testing.T) *rig {
 	t.Helper()
 	log := lockdtest.New()
 	t.Cleanup(log.Close)
-	member := log.Member()
-	r := &rig{t: t, host: lockd.New(lockd.Config{Name: "test", Log: member, Logger: slog.New(slog.DiscardHandler)})}
-	member.Attach(r.host)
+	link := log.NewLink()
+	r := &rig{t: t, host: lockd.New(lockd.Config{Name: "test", Log: link, Logger: slog.New(slog.DiscardHandler)})}
+	link.Attach(r.host)
 	if err := r.host.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ type rig struct {
 	*testing.T
 	log          *lockdtest.Log
 	host, other  *lockd.Host
-	member       *lockdtest.Member
+	link         *lockdtest.Link
 	names        *Names
 	domain, file uint64
 }
@@ -39,11 +39,11 @@ func runWithRig(t *testing.T, test func(r *rig)) {
 		r.must(err)
 		defer r.other.Close()
 
-		r.member = r.log.Member()
+		r.link = r.log.NewLink()
 		cfg.Name = "this"
-		cfg.Log = r.member
+		cfg.Log = r.link
 		r.host = lockd.New(cfg)
-		r.member.Attach(r.host)
+		r.link.Attach(r.host)
 		r.names = NewNames(r.host)
 		r.must(r.host.Start(t.Context()))
 		defer r.host.Close()
@@ -192,8 +192,8 @@ func TestLookupClaimsANameAgainInANewSession(t *testing.T) {
 
 func TestLookupSucceedsWithoutAQuorum(t *testing.T) {
 	runWithRig(t, func(r *rig) {
-		r.member.SetPartitioned(true)
-		defer r.member.SetPartitioned(false)
+		r.link.SetPartitioned(true)
+		defer r.link.SetPartitioned(false)
 		start := time.Now()
 		isFound := r.lookUp(r.file)
 		if took := time.Since(start); !isFound || !r.names.Has(r.file) || took > acquireNameTimeout {

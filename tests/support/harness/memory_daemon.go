@@ -168,7 +168,7 @@ func serveHosts(hosts []string, logger *slog.Logger) error {
 
 // servedHost is one host of the in-memory daemon, together with its mounts.
 type servedHost struct {
-	member *lockdtest.Member // the host's connection to the log
+	link   *lockdtest.Link // the host's connection to the log
 	config lockd.Config
 	host   *lockd.Host
 	mounts []*fs.Mounted
@@ -182,13 +182,13 @@ func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mount
 		return nil, err
 	}
 
-	s := &servedHost{member: log.Member()}
+	s := &servedHost{link: log.NewLink()}
 	s.config = lockd.Config{
-		Name: name, Log: s.member, Logger: logger, SessionTTL: ttl, OpTimeout: opTimeout,
+		Name: name, Log: s.link, Logger: logger, SessionTTL: ttl, OpTimeout: opTimeout,
 		UID: uint32(os.Getuid()), GID: uint32(os.Getgid()),
 	}
 	s.host = lockd.New(s.config)
-	s.member.Attach(s.host)
+	s.link.Attach(s.host)
 	shared := fs.NewHostMounts(s.host)
 
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -229,12 +229,12 @@ func durationOf(name string) (time.Duration, error) {
 func (s *servedHost) runCommand(command string) error {
 	switch command {
 	case disconnectLog, reconnectLog:
-		s.member.SetPartitioned(command == disconnectLog)
-		s.member.SetDeliveryPaused(command == disconnectLog)
+		s.link.SetPartitioned(command == disconnectLog)
+		s.link.SetDeliveryPaused(command == disconnectLog)
 	case holdLog:
-		s.member.SetDeliveryPaused(true)
+		s.link.SetDeliveryPaused(true)
 	case restoreLog:
-		s.member.Restore()
+		s.link.Restore()
 	case suspendMounts:
 		return s.suspendMounts()
 	case takeOver:

@@ -76,7 +76,7 @@ func (s *servedHost) takeOver() (err error) {
 
 	// Nothing can fail from here on, so switch to the new host.
 	next.FinishImport()
-	s.member.Replace(next)
+	s.link.Replace(next)
 	var caughtUp sync.WaitGroup
 	caughtUp.Add(len(mounts))
 	for i := range mounts {
