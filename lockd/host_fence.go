@@ -23,7 +23,7 @@ type (
 	// Guard terminates the holders of fenced locks, even while the daemon is stopped or dead.
 	Guard = holders.Guard
 	// FencedHolder describes a holder to the Guard.
-	FencedHolder = holders.Holder
+	FencedHolder = holders.FencedHolder
 )
 
 // holdersHost implements holders.Host.

@@ -119,7 +119,7 @@ func (r *Registry) terminateRangeOwner(key RangeOwner, grant *GrantRecord, why s
 		fencetable.Remove(r.table, grant)
 		return
 	}
-	x := &rangeHolder{Holder: Holder{Session: r.host.Session()}}
+	x := &rangeHolder{FencedHolder: FencedHolder{Session: r.host.Session()}}
 	r.ranges[key] = x
 	t := r.startRangeTermination(key, x)
 	t.AwaitGuard(grant)
