@@ -130,8 +130,8 @@ func (c *Client) Register(f lockd.FencedHolder) error {
 
 // describe converts a holder to the form that the guard expects, adding this daemon's fence
 // settings.
-func (c *Client) describe(h *holder) guard.Holder {
-	g := guard.Holder{
+func (c *Client) describe(h *holder) guard.HolderSpec {
+	g := guard.HolderSpec{
 		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.forPath(h.Path), Commands: c.config.Commands.forPath(h.Path),
 		Host: c.host, Comm: h.Comm, Path: h.Path, PID: h.PID, Mode: h.Mode, Token: h.Token, Parent: h.Parent, File: h.File, Opened: h.Opened,
 	}

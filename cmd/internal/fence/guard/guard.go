@@ -41,9 +41,9 @@ type guard struct {
 }
 
 // A holder is the guard's state for one holder of a fenced lock. It extends the daemon's
-// description (Holder) with the processes and cgroups that the guard would have to kill.
+// description (HolderSpec) with the processes and cgroups that the guard would have to kill.
 type holder struct {
-	Holder
+	HolderSpec
 	lease   *Lease
 	targets map[*target]bool
 
@@ -212,11 +212,11 @@ func (g *guard) extendLease(l Lease) {
 
 // register adds a holder whose lock is about to be granted. It returns an error if the holder
 // cannot be fenced, in which case the lock must not be granted.
-func (g *guard) register(spec *Holder) error {
+func (g *guard) register(spec *HolderSpec) error {
 	if g.holders[spec.ID] != nil {
 		return nil
 	}
-	h := &holder{Holder: *spec, lease: g.leases[spec.Session]}
+	h := &holder{HolderSpec: *spec, lease: g.leases[spec.Session]}
 	if h.lease == nil || g.now() >= g.killTime(h.groupKey()) {
 		return errors.New("this host's lease is about to expire")
 	}
@@ -243,7 +243,7 @@ func (g *guard) register(spec *Holder) error {
 // add adds a holder, or updates one that is already registered. An updated holder keeps its
 // existing processes, but takes its other settings from spec. After an error, the holder may be
 // registered without some of its processes.
-func (g *guard) add(spec *Holder) error {
+func (g *guard) add(spec *HolderSpec) error {
 	h := g.holders[spec.ID]
 	switch {
 	case h == nil && g.leases[spec.Session] == nil:
@@ -257,7 +257,7 @@ func (g *guard) add(spec *Holder) error {
 		g.leaveGroup(h)
 	}
 
-	h.Holder = *spec
+	h.HolderSpec = *spec
 	key := h.groupKey()
 	if g.groups[key] == nil {
 		g.groups[key] = map[*holder]bool{}

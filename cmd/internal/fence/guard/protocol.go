@@ -17,7 +17,7 @@ import (
 type Request struct {
 	Lease  *Lease
 	Hello  *Hello
-	Hold   *Holder // registers a holder; may be refused
+	Hold   *HolderSpec // registers a holder; may be refused
 	Heirs  *Heirs
 	Forget uint64 // ID of a holder that has released its lock
 	Kill   *Kill
@@ -37,17 +37,17 @@ type Lease struct {
 // Hello is the first request that a daemon sends on each connection.
 type Hello struct {
 	PIDNamespace string
-	Holders      []Holder // holders that already have their locks; the guard may know them
-	Kills        []Kill   // kills that have not finished
+	Holders      []HolderSpec // holders that already have their locks; the guard may know them
+	Kills        []Kill       // kills that have not finished
 
 	// Watchdog holds the settings of a watchdog that a previous guard may have left running for
 	// this daemon. It is nil if there is none.
 	Watchdog *Watchdog
 }
 
-// A Holder describes the holder of a fenced lock to the guard. It lists the processes and cgroups
-// that must be dead before the lock is granted to someone else.
-type Holder struct {
+// A HolderSpec describes the holder of a fenced lock to the guard. It lists the processes and
+// cgroups that must be dead before the lock is granted to someone else.
+type HolderSpec struct {
 	ID      uint64
 	Session uint64
 

@@ -65,7 +65,7 @@ func TestResetIsNeitherLateNorEarly(t *testing.T) {
 		var recorded *Reset
 		r := resetter{log: slog.New(slog.DiscardHandler), open: d.open, record: func(r *Reset) { recorded = r }}
 		settings := Watchdog{Device: "model", Timeout: timeout}
-		due := &resetDue{at: lease, margin: margin, holder: &holder{Holder: Holder{Watchdog: &settings}}}
+		due := &resetDue{at: lease, margin: margin, holder: &holder{HolderSpec: HolderSpec{Watchdog: &settings}}}
 		if err := r.arm(settings); err != nil {
 			t.Fatal(err)
 		}

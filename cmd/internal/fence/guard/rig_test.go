@@ -124,7 +124,7 @@ func (r *rig) call(request Request) Response {
 func leaseUntil(end time.Duration) *Lease { return &Lease{Session: 1, End: end, TTL: ttl} }
 
 // hold registers the holder with ID 1.
-func (r *rig) hold(h Holder) {
+func (r *rig) hold(h HolderSpec) {
 	r.Helper()
 	h.ID, h.Session = 1, 1
 	if answer := r.call(Request{Lease: leaseUntil(leaseEnd), Hold: &h}); answer.Refused != "" {

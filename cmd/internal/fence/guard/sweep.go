@@ -49,7 +49,7 @@ type dueGrant struct {
 func (d *dueGrant) resume(victims []fencetable.Seen[fencetable.Victim]) {
 	d.formerVictims = victims
 	for _, victim := range victims {
-		d.targets.Holders = append(d.targets.Holders, search.HolderOf(victim.Data.Process))
+		d.targets.Holders = append(d.targets.Holders, search.HoldingProcessOf(victim.Data.Process))
 		d.isCounted = true
 	}
 }
@@ -77,7 +77,7 @@ func (s *sweep) add(grant *dueGrant) {
 }
 
 // addHolders adds a grant's processes to the tree, and reports whether any of them is new.
-func (s *sweep) addHolders(grant *dueGrant, holders []search.Holder) (hasNew bool) {
+func (s *sweep) addHolders(grant *dueGrant, holders []search.HoldingProcess) (hasNew bool) {
 	s.victims.addHolders(grant, holders)
 	return s.tree.Add(grant.Data, holders)
 }

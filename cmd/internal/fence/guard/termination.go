@@ -23,7 +23,7 @@ import (
 // retryPause is how long the guard waits before retrying a failed operation.
 const retryPause = 200 * time.Millisecond
 
-// commandPath is the PATH for fence commands (Holder.Commands).
+// commandPath is the PATH for fence commands (HolderSpec.Commands).
 const commandPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // terminate starts terminating a holder. If termination is already in progress, the call can only
@@ -134,7 +134,7 @@ func (g *guard) finish(h *holder, e Termination) {
 	} else {
 		reason += "; not dead: " + strings.Join(h.survivors, ", ")
 	}
-	line := formatKill(&h.Holder, reason)
+	line := formatKill(&h.HolderSpec, reason)
 	g.disk.add(func() {
 		if err := history.AppendToDir(g.dir.dataDir(), line); err != nil {
 			g.log.Warn("cannot write a kill to the history", "err", err)
@@ -143,7 +143,7 @@ func (g *guard) finish(h *holder, e Termination) {
 }
 
 // formatKill formats a kill as a line of the history file.
-func formatKill(h *Holder, reason string) []byte {
+func formatKill(h *HolderSpec, reason string) []byte {
 	n := notice.Notice{
 		Kind: notice.Killed, Mode: h.Mode, By: notice.ProcessIdentity{Host: h.Host, PID: h.PID, Comm: h.Comm}, Path: h.Path, Token: h.Token, Reason: reason,
 	}

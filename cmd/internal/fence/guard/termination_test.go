@@ -14,9 +14,9 @@ import (
 func TestHolderAndHeirAreKilledBeforeTheLeaseEnds(t *testing.T) {
 	r := newRig(t)
 	holder, heir, bystander := r.startProcess(), r.startProcess(), r.startProcess()
-	r.hold(Holder{PIDs: []int{holder.Process.Pid}})
+	r.hold(HolderSpec{PIDs: []int{holder.Process.Pid}})
 	r.call(Request{Heirs: &Heirs{ID: 1, PIDs: []int{heir.Process.Pid}}})
-	r.call(Request{Hold: &Holder{ID: 2, Session: 1, PIDs: []int{holder.Process.Pid, bystander.Process.Pid}}})
+	r.call(Request{Hold: &HolderSpec{ID: 2, Session: 1, PIDs: []int{holder.Process.Pid, bystander.Process.Pid}}})
 	r.call(Request{Forget: 2})
 	r.call(Request{Lease: leaseUntil(20_000 * ms)})
 	r.call(Request{Lease: leaseUntil(15_000 * ms)}) // overtaken
@@ -32,7 +32,7 @@ func TestHolderAndHeirAreKilledBeforeTheLeaseEnds(t *testing.T) {
 func TestGuardOutlivesItsDaemonUntilTheHolderIsDead(t *testing.T) {
 	r := newRig(t)
 	holder := r.startProcess()
-	r.hold(Holder{PIDs: []int{holder.Process.Pid}})
+	r.hold(HolderSpec{PIDs: []int{holder.Process.Pid}})
 	r.disconnect()
 	r.mustKillAt(9498 * ms)
 	r.await("the guard exits", func() bool { return r.guard.isExiting })
@@ -46,7 +46,7 @@ func TestNewGuardTakesOverHoldersAndKills(t *testing.T) {
 	holder, revoked := r.startProcess(), r.startProcess()
 	hello := &Hello{
 		PIDNamespace: "another",
-		Holders:      []Holder{{ID: 1, Session: 1, PIDs: []int{holder.Process.Pid}}, {ID: 2, Session: 1, PIDs: []int{revoked.Process.Pid}}},
+		Holders:      []HolderSpec{{ID: 1, Session: 1, PIDs: []int{holder.Process.Pid}}, {ID: 2, Session: 1, PIDs: []int{revoked.Process.Pid}}},
 		Kills:        []Kill{{ID: 2, Deadline: leaseEnd}},
 	}
 	if answer := r.call(Request{Lease: leaseUntil(leaseEnd), Hello: hello}); answer.Refused == "" || answer.Holders != 0 {
@@ -63,18 +63,18 @@ func TestNewGuardTakesOverHoldersAndKills(t *testing.T) {
 }
 
 func TestHolderThatCannotBeFencedIsRefused(t *testing.T) {
-	for name, spoil := range map[string]func(*rig, *Holder){
-		"unknown session":   func(_ *rig, h *Holder) { h.Session = 2 },
-		"lease almost over": func(r *rig, _ *Holder) { r.now.Store(int64(6900 * ms)) },
-		"init":              func(_ *rig, h *Holder) { h.PIDs = []int{1} },
-		"maintenance":       func(r *rig, _ *Holder) { r.guard.resetter.isDisarmed = true },
-		"busy watchdog":     func(r *rig, _ *Holder) { r.device.openErr = watchdog.ErrBusy },
-		"broken watchdog":   func(r *rig, _ *Holder) { r.device.feedErr = syscall.EIO },
-		"longer timeout":    func(r *rig, _ *Holder) { r.device.timeout = 30_000 * ms },
+	for name, spoil := range map[string]func(*rig, *HolderSpec){
+		"unknown session":   func(_ *rig, h *HolderSpec) { h.Session = 2 },
+		"lease almost over": func(r *rig, _ *HolderSpec) { r.now.Store(int64(6900 * ms)) },
+		"init":              func(_ *rig, h *HolderSpec) { h.PIDs = []int{1} },
+		"maintenance":       func(r *rig, _ *HolderSpec) { r.guard.resetter.isDisarmed = true },
+		"busy watchdog":     func(r *rig, _ *HolderSpec) { r.device.openErr = watchdog.ErrBusy },
+		"broken watchdog":   func(r *rig, _ *HolderSpec) { r.device.feedErr = syscall.EIO },
+		"longer timeout":    func(r *rig, _ *HolderSpec) { r.device.timeout = 30_000 * ms },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
-			h := &Holder{ID: 1, Session: 1, Watchdog: &testWatchdog}
+			h := &HolderSpec{ID: 1, Session: 1, Watchdog: &testWatchdog}
 			r.locked(func() { spoil(r, h) })
 			if answer := r.call(Request{Lease: leaseUntil(leaseEnd), Hold: h}); answer.Refused == "" || answer.Holders != 0 {
 				t.Errorf("answer = %+v, want a refusal and no holder", answer)
@@ -88,10 +88,10 @@ func TestHolderThatCannotBeFencedIsRefused(t *testing.T) {
 
 func TestArmedWatchdogAdmitsOnlyMatchingHolders(t *testing.T) {
 	r := newRig(t)
-	r.hold(Holder{Watchdog: &testWatchdog})
+	r.hold(HolderSpec{Watchdog: &testWatchdog})
 	for name, request := range map[string]Request{
-		"a new session":   {Lease: &Lease{Session: 2, End: ttl, TTL: ttl}, Hold: &Holder{ID: 2, Session: 2, Watchdog: &testWatchdog}},
-		"another timeout": {Hold: &Holder{ID: 2, Session: 1, Watchdog: &Watchdog{Device: "model", Timeout: 1000 * ms}}},
+		"a new session":   {Lease: &Lease{Session: 2, End: ttl, TTL: ttl}, Hold: &HolderSpec{ID: 2, Session: 2, Watchdog: &testWatchdog}},
+		"another timeout": {Hold: &HolderSpec{ID: 2, Session: 1, Watchdog: &Watchdog{Device: "model", Timeout: 1000 * ms}}},
 	} {
 		if answer := r.call(request); answer.Refused == "" {
 			t.Errorf("a holder with %s was accepted", name)
@@ -108,7 +108,7 @@ func stubbornCommand(t *testing.T) (commands []string, giveIn func()) {
 func TestSurvivorIsNotReportedAsDead(t *testing.T) {
 	r := newRig(t)
 	commands, _ := stubbornCommand(t)
-	r.hold(Holder{Commands: commands})
+	r.hold(HolderSpec{Commands: commands})
 	r.mustKillAt(7750 * ms)
 	r.await("the command fails", func() bool { return len(r.guard.holders[1].survivors) > 0 })
 	if answer := r.call(Request{Lease: leaseUntil(60_000 * ms), Forget: 1}); answer.Holders != 1 || len(r.endings) > 0 {
@@ -127,12 +127,12 @@ func TestWatchdogEnforcesTheEarliestDeadlineOfASurvivor(t *testing.T) {
 		"revocation":       {[]Request{{Kill: &Kill{ID: 1, Deadline: 5000 * ms}}, {Lease: leaseUntil(60_000 * ms)}}, 5000},
 		"late revocation":  {[]Request{{Kill: &Kill{ID: 1, Deadline: 60_000 * ms}}}, 9750},
 		"repeated request": {[]Request{{Kill: &Kill{ID: 1, Deadline: 8000 * ms}}, {Kill: &Kill{ID: 1, Deadline: 5000 * ms}}, {Kill: &Kill{ID: 1, Deadline: 7000 * ms}}}, 5000},
-		"healthy neighbor": {[]Request{{Lease: leaseUntil(60_000 * ms), Hold: &Holder{ID: 2, Session: 1, Watchdog: &testWatchdog}}, {Kill: &Kill{ID: 1, Deadline: 5000 * ms}}}, 5000},
+		"healthy neighbor": {[]Request{{Lease: leaseUntil(60_000 * ms), Hold: &HolderSpec{ID: 2, Session: 1, Watchdog: &testWatchdog}}, {Kill: &Kill{ID: 1, Deadline: 5000 * ms}}}, 5000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			commands, giveIn := stubbornCommand(t)
-			r.hold(Holder{Commands: commands, Watchdog: &testWatchdog})
+			r.hold(HolderSpec{Commands: commands, Watchdog: &testWatchdog})
 			for _, request := range test.requests {
 				r.call(request)
 			}
@@ -155,7 +155,7 @@ func TestWatchdogEnforcesTheEarliestDeadlineOfASurvivor(t *testing.T) {
 
 func TestHolderThatDiesInTimeCausesNoReset(t *testing.T) {
 	r := newRig(t)
-	r.hold(Holder{PIDs: []int{r.startProcess().Process.Pid}, Watchdog: &testWatchdog})
+	r.hold(HolderSpec{PIDs: []int{r.startProcess().Process.Pid}, Watchdog: &testWatchdog})
 	r.mustKillAt(6898 * ms)
 	r.mustEnd(Termination{ID: 1, HasKilled: true})
 	r.advanceTo(3 * ttl)
@@ -166,7 +166,7 @@ func TestHolderThatDiesInTimeCausesNoReset(t *testing.T) {
 
 func TestGuardStaysUntilItHasStoppedAFailingWatchdog(t *testing.T) {
 	r := newRig(t)
-	r.hold(Holder{Watchdog: &testWatchdog})
+	r.hold(HolderSpec{Watchdog: &testWatchdog})
 	r.locked(func() { r.device.stopErr = syscall.EIO })
 	r.call(Request{Forget: 1})
 	r.disconnect()
@@ -181,7 +181,7 @@ func TestGuardStaysUntilItHasStoppedAFailingWatchdog(t *testing.T) {
 
 func TestHolderIsKilledAlthoughTheWatchdogFails(t *testing.T) {
 	r := newRig(t)
-	r.hold(Holder{PIDs: []int{r.startProcess().Process.Pid}, Watchdog: &testWatchdog})
+	r.hold(HolderSpec{PIDs: []int{r.startProcess().Process.Pid}, Watchdog: &testWatchdog})
 	r.locked(func() { r.device.feedErr = syscall.EIO })
 	r.mustKillAt(6898 * ms)
 	r.mustEnd(Termination{ID: 1, HasKilled: true})
@@ -189,7 +189,7 @@ func TestHolderIsKilledAlthoughTheWatchdogFails(t *testing.T) {
 
 func TestWatchdogFollowsMaintenance(t *testing.T) {
 	r := newRig(t)
-	r.hold(Holder{Watchdog: &testWatchdog})
+	r.hold(HolderSpec{Watchdog: &testWatchdog})
 	for _, marker := range [][]byte{[]byte("disarmed"), nil} {
 		fixture.Must(t, r.guard.dir.write(disarmedName, marker))
 		r.call(Request{ReadMaintenance: true})
@@ -213,7 +213,7 @@ func TestHeirThatAppearsDuringAFenceCommandIsKilled(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	fixture.Must(t, syscall.Mkfifo(pipe, 0o600))
 	heir := r.startProcess()
-	r.hold(Holder{Commands: []string{"cat " + pipe}})
+	r.hold(HolderSpec{Commands: []string{"cat " + pipe}})
 	r.call(Request{Kill: &Kill{ID: 1, Deadline: leaseEnd}})
 
 	command, err := os.OpenFile(pipe, os.O_WRONLY, 0) // blocks until the command runs
@@ -230,7 +230,7 @@ func TestHeirThatAppearsDuringAFenceCommandIsKilled(t *testing.T) {
 func TestOnlyTheArmedWatchdogPassesUnchecked(t *testing.T) {
 	r := newRig(t)
 	passes := func(device string) bool { return r.call(Request{Check: &WatchdogCheck{Device: device}}).Refused == "" }
-	r.hold(Holder{Watchdog: &testWatchdog})
+	r.hold(HolderSpec{Watchdog: &testWatchdog})
 	if !passes("model") || passes("other") {
 		t.Error("want the armed device to pass, and no other")
 	}

@@ -28,7 +28,7 @@ func newVictimList(g *defaultGuard) *victimList {
 }
 
 // addHolders says for which grant some processes, and their descendants, are terminated.
-func (l *victimList) addHolders(grant *dueGrant, holders []search.Holder) {
+func (l *victimList) addHolders(grant *dueGrant, holders []search.HoldingProcess) {
 	for _, holder := range holders {
 		if l.grantOf[int(holder.PID)] == nil {
 			l.grantOf[int(holder.PID)] = grant
@@ -36,8 +36,8 @@ func (l *victimList) addHolders(grant *dueGrant, holders []search.Holder) {
 	}
 }
 
-// name names those processes that are new. Each process gets a line in the log and in the history. The
-// history also gets one for each further lock of a holder.
+// name names those processes that are new. Each process gets a line in the log and in the history.
+// The history also gets one for each further lock of a holder.
 func (l *victimList) name(processes []kill.ListedProcess, grants []*dueGrant) {
 	now := boottime.Now()
 	var lines []byte
@@ -92,7 +92,7 @@ func (l *victimList) formatLine(p kill.ListedProcess, grant *dueGrant) []byte {
 		grant.isCounted = true
 		l.guard.table.Kills.Add(1)
 	}
-	h := Holder{
+	h := HolderSpec{
 		Host: l.guard.host, Path: grant.targets.Path, PID: uint32(p.PID), Comm: p.Name,
 		Mode: grant.Data.Mode, Token: grant.Data.Token, Parent: grant.Data.Parent,
 	}

@@ -20,7 +20,7 @@ import (
 
 // Targets are the processes to terminate for one grant, along with their descendants.
 type Targets struct {
-	Holders []Holder // none if nobody is to be terminated
+	Holders []HoldingProcess // none if nobody is to be terminated
 
 	// IsSupervised is set if the holders are `lockfs run`, which terminates its command by itself.
 	// Only what it leaves of their descendants is to be killed.
@@ -36,19 +36,20 @@ type Targets struct {
 	Path string // of the lock, from the root of the tree
 }
 
-// A Holder is a process that has a lock's descriptor.
-type Holder struct {
+// A HoldingProcess is a process that has a lock's descriptor.
+type HoldingProcess struct {
 	PID       uint32
 	startedBy time.Duration
 }
 
-// HolderOf returns a Holder for a process that has been recorded in the fence table.
-func HolderOf(p fencetable.Process) Holder {
-	return Holder{PID: p.PID, startedBy: p.SeenAt + process.ClockTick}
+// HoldingProcessOf returns a HoldingProcess for a process that has been recorded in the fence
+// table.
+func HoldingProcessOf(p fencetable.Process) HoldingProcess {
+	return HoldingProcess{PID: p.PID, startedBy: p.SeenAt + process.ClockTick}
 }
 
 // Open returns a handle to the process, or nil if it has exited. The caller must close it.
-func (h Holder) Open() *kill.Process {
+func (h HoldingProcess) Open() *kill.Process {
 	p, err := kill.Open(int(h.PID))
 	if err != nil {
 		return nil
@@ -83,10 +84,10 @@ func (s *search) findTargets(grant fencetable.Copy[fencetable.Grant], file fence
 		l := s.lineageOf(pid)
 		if l != nil && maySignal(pid) {
 			_, startedBy := l.Started()
-			t.Holders = append(t.Holders, Holder{PID: pid, startedBy: startedBy})
+			t.Holders = append(t.Holders, HoldingProcess{PID: pid, startedBy: startedBy})
 		}
 	}
-	slices.SortStableFunc(t.Holders, func(a, b Holder) int { return int((a.startedBy - b.startedBy) / time.Millisecond) })
+	slices.SortStableFunc(t.Holders, func(a, b HoldingProcess) int { return int((a.startedBy - b.startedBy) / time.Millisecond) })
 	if len(t.Holders) > 0 {
 		i := slices.IndexFunc(d.references, func(r process.Reference) bool { return r.PID == t.Holders[0].PID })
 		t.Path = s.pathOf(d.references[i], file)

@@ -15,14 +15,14 @@ type VictimTree struct {
 	// IncludesShells means that interactive shells are not spared, as under `lockfs run`.
 	IncludesShells bool
 
-	exempt []int                           // whatever their ancestry
-	roots  map[Holder]*kill.Process        // nil for a process that had exited
-	since  map[*kill.Process]time.Duration // when each root got its first lock
+	exempt []int                            // whatever their ancestry
+	roots  map[HoldingProcess]*kill.Process // nil for a process that had exited
+	since  map[*kill.Process]time.Duration  // when each root got its first lock
 }
 
 // NewVictimTree returns an empty tree that never includes the given processes.
 func NewVictimTree(spared []uint32) *VictimTree {
-	t := &VictimTree{Tree: kill.Tree{SparesMonitors: true}, roots: map[Holder]*kill.Process{}, since: map[*kill.Process]time.Duration{}}
+	t := &VictimTree{Tree: kill.Tree{SparesMonitors: true}, roots: map[HoldingProcess]*kill.Process{}, since: map[*kill.Process]time.Duration{}}
 	for _, pid := range spared {
 		t.exempt = append(t.exempt, int(pid))
 	}
@@ -31,7 +31,7 @@ func NewVictimTree(spared []uint32) *VictimTree {
 
 // Add adds the holders of a grant, and reports whether any of them is new. Call SpareDescendants
 // before you use the tree.
-func (t *VictimTree) Add(grant fencetable.Grant, holders []Holder) (hasNew bool) {
+func (t *VictimTree) Add(grant fencetable.Grant, holders []HoldingProcess) (hasNew bool) {
 	t.exempt = append(t.exempt, int(grant.Revoker), int(grant.Successor))
 	for _, holder := range holders {
 		root, isKnown := t.roots[holder]
