@@ -95,6 +95,15 @@ func (vw *valueWriter) wouldOverwriteJob(h *handle, flags uint32) bool {
 	return isJob
 }
 
+// importFrom restores the loans, once all handles have been imported.
+func (vw *valueWriter) importFrom(h *Handover) {
+	for _, x := range h.Files {
+		if x.Handle != nil && x.Handle.BorrowedToken != 0 {
+			vw.restoreLoan(vw.handles.getHandle(x.ID), x.Handle)
+		}
+	}
+}
+
 // restoreLoan reconnects a borrower to its lock after a reload. A borrower is
 // handed over as lost, and stays lost if that lock is gone.
 func (vw *valueWriter) restoreLoan(h *handle, x *HandleHandover) {

@@ -45,13 +45,13 @@ func (t *channels) importRequestFile(x *RequestsHandover, uid uint32) *requestFi
 }
 
 // importFrom must follow rejoinFeed, so that a loss still precedes the answer that it caused.
-func (t *channels) importFrom(files []FileHandover) {
-	for _, x := range files {
+func (t *channels) importFrom(h *Handover) {
+	for _, x := range h.Files {
 		if x.Feed != nil {
 			t.importChannel(t.findFeed(x.UID, x.Feed.ID), x)
 		}
 	}
-	for _, x := range files {
+	for _, x := range h.Files {
 		if x.Requests != nil {
 			ch := t.find(t.findFeed(x.UID, x.Requests.FeedID))
 			ch.countDescriptor(1)

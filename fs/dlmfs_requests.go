@@ -170,3 +170,18 @@ func (dv *dlmfsView) expireAtOtherMounts(parent uint64, name string) {
 		}
 	}
 }
+
+func (dv *dlmfsView) exportTo(h *Handover) {
+	if !dv.rules.hasDomains {
+		return
+	}
+	for _, x := range dv.hostMounts.dlmfsNames.Export() {
+		h.DlmfsNames = append(h.DlmfsNames, DlmfsNameHandover(x))
+	}
+}
+
+func (dv *dlmfsView) importFrom(h *Handover) {
+	for _, x := range h.DlmfsNames {
+		dv.hostMounts.dlmfsNames.Restore(dlmfs.NameHandover(x))
+	}
+}

@@ -251,10 +251,10 @@ func (mp *mappings) commitMappedWrites(c *lockd.Call, h *handle, in *fuse.WriteI
 	return nil
 }
 
-func (mp *mappings) exportTo(x *Handover) { x.Pages = mp.pages.Export() }
+func (mp *mappings) exportTo(h *Handover) { h.Pages = mp.pages.Export() }
 
-func (mp *mappings) importFrom(x *Handover) {
-	for _, entry := range x.Pages {
+func (mp *mappings) importFrom(h *Handover) {
+	for _, entry := range h.Pages {
 		mp.pages.Import(entry)
 	}
 }

@@ -16,3 +16,16 @@ func (ro *rangeOwners) exportHandle(h *handle, x *HandleHandover) { x.RangeOwner
 func (ro *rangeOwners) importHandle(h *handle, x *HandleHandover) {
 	h.ensureWork().rangeOwners = x.RangeOwners
 }
+
+func (ro *rangeOwners) exportTo(h *Handover) {
+	for k, g := range ro.Grants() {
+		h.RangeOwners = append(h.RangeOwners, RangeOwnerHandover{k.Ino, k.ID, g.Session, g.PID, g.Handle})
+	}
+}
+
+func (ro *rangeOwners) importFrom(h *Handover) {
+	for _, o := range h.RangeOwners {
+		grant := byterange.Grant{Session: o.Session, PID: o.PID, Handle: o.Handle}
+		ro.NoteGrant(byterange.Owner{Ino: o.Ino, ID: o.Owner}, grant)
+	}
+}

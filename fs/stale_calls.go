@@ -173,3 +173,7 @@ func (sc *staleCalls) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, cu
 	}
 	return 0
 }
+
+func (sc *staleCalls) exportTo(h *Handover) { h.StaleCalls = sc.Export() }
+
+func (sc *staleCalls) importFrom(h *Handover) { sc.Import(sc.host, h.StaleCalls) }
