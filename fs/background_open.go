@@ -299,9 +299,9 @@ func (b *backgroundOpen) joinFeed(h *handle) {
 	if b.alias.FeedID == 0 {
 		return
 	}
-	member := b.opens.notices.joinFeed(h, b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
-	if member != nil && b.opens.notices.hasOutcome(h) {
-		member.NoteChange()
+	topic := b.opens.notices.joinFeed(h, b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
+	if topic != nil && b.opens.notices.hasOutcome(h) {
+		topic.NoteChange()
 	}
 }
 

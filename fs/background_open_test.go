@@ -42,7 +42,7 @@ func TestBackgroundOpensReturnBeforeTheCommitAndKeepTheirOrder(t *testing.T) {
 
 func checkOrderOfBackgroundOpens(t *testing.T) {
 	r := newKeyRig(t)
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	var files []uint64
 	for tag := 1; tag <= 20; tag++ {
 		files = append(files, r.request("a", tag, "", 0))
@@ -51,7 +51,7 @@ func checkOrderOfBackgroundOpens(t *testing.T) {
 		t.Errorf("poll before the commit = %#x, want 0", events)
 	}
 	r.release(r.lock, files[0])
-	r.member.SetDeliveryPaused(false)
+	r.link.SetDeliveryPaused(false)
 	r.lock.backgroundOpens.running.Wait()
 
 	if key := r.lock.notices.pollKey(r.lock.handles.get(files[1]).(*handle)); key != 9 {
@@ -68,19 +68,19 @@ func TestBackgroundOpenOfADirectoryIgnoresTheDeletionOfItsKeys(t *testing.T) {
 	r := newKeyRig(t)
 	key := r.request("a", 1, "", 0)
 	r.wantFeedLines(r.feed, "granted tag=1 ")
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	r.release(r.lock, key)
 
 	file := r.openAliasAs(0, "keys@ex,create,async,background", 0)
 	if r.lock.handles.get(file).(*handle).isPlaceholder() {
 		t.Error("the request has not joined the directory's queue")
 	}
-	r.member.SetDeliveryPaused(false)
+	r.link.SetDeliveryPaused(false)
 }
 
 func TestBackgroundOpenTimesOutBehindAPatientOne(t *testing.T) {
 	r := newKeyRig(t)
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	r.request("a", 1, "", 0)
 	impatient := r.request("a", 2, ",wait=1ms", 0)
 	r.wantFeedLines(r.feed, fmt.Sprintf("failed tag=2 errno=%d", int(syscall.ETIMEDOUT)))
@@ -90,7 +90,7 @@ func TestBackgroundOpenTimesOutBehindAPatientOne(t *testing.T) {
 
 	r.lock.backgroundOpens.pause() // as for a reload that fails
 	r.lock.backgroundOpens.resume()
-	r.member.SetDeliveryPaused(false)
+	r.link.SetDeliveryPaused(false)
 	r.wantFeedLines(r.feed, "granted tag=1 ")
 }
 
@@ -127,7 +127,7 @@ func TestBackgroundOpensCountAgainstTheMemoryLimit(t *testing.T) {
 	r := newKeyRig(t)
 	ledger := r.host.Memory()
 	ledger.Add(feedUser, int(ledger.Limit().PerUser)-2*backgroundOpenBytes)
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	first := r.request("a", 1, "", 0)
 	r.request("b", 2, "", syscall.ENOMEM)
 	r.release(r.lock, first)

@@ -75,7 +75,7 @@ func (fo *fileOpener) borrowOwnLock(c *lockd.Call, h *handle, o openRequest, try
 // calling process's lock.
 func (lf *lockFinder) findLender(c *lockd.Call, o openRequest) (*handle, syscall.Errno) {
 	if o.feedID != 0 {
-		return lf.findFeedMember(c.UID, o)
+		return lf.findByFeed(c.UID, o)
 	}
 	lender, errno := lf.ownLock(c, o.ino)
 	if errno == syscall.EINVAL {

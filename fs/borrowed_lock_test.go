@@ -34,7 +34,7 @@ func TestUnlockWaitsForTheBorrowersCommit(t *testing.T) {
 				lender.parts.writer.lendTo(lender, r.lock.handles.get(writerFh).(*handle))
 				r.write(r.lock, writerFh, 0, "new", writer, fuse.OK)
 
-				r.member.SetDeliveryPaused(true)
+				r.link.SetDeliveryPaused(true)
 				go r.flush(r.lock, writerFh, writer, fuse.OK)
 				synctest.Wait()
 				go test.giveUp(r, lockFh)
@@ -43,7 +43,7 @@ func TestUnlockWaitsForTheBorrowersCommit(t *testing.T) {
 					t.Errorf("mode during the commit = %v, want EX", mode)
 				}
 
-				r.member.SetDeliveryPaused(false)
+				r.link.SetDeliveryPaused(false)
 				synctest.Wait()
 				r.wantValue(node, "new")
 				if mode := lender.lock.Mode(); mode.Writes() {

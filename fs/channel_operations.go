@@ -50,7 +50,7 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 func (ln *lockNotices) hasJoinedFeed(h *handle) bool {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	return h.notices != nil && h.notices.feedMember != nil
+	return h.notices != nil && h.notices.feedTopic != nil
 }
 
 // reportLossFirst makes the feed report a loss, if there is one, ahead of any later answer.
@@ -61,7 +61,7 @@ func (ln *lockNotices) reportLossFirst(c *lockd.Call, h *handle) {
 	ln.awaitLossReason(c, h)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	h.notices.feedMember.NoteChange()
+	h.notices.feedTopic.NoteChange()
 }
 
 // awaitLossReason returns why a lock that is known to be lost was lost.

@@ -84,9 +84,9 @@ func failedLine(tag int, errno syscall.Errno) string {
 func TestChannelKeepsTheOrderOfOneLocksRequests(t *testing.T) {
 	r := newChannelRig(t)
 	r.ask("lock tag=1 dir=1 name=a ex,create,keep", "granted tag=1 ")
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	r.send("set tag=1 id=1 data=one\nset tag=1 id=2 data=t\\040o\nget tag=1 id=3\nrelease tag=1") // it must not block
-	r.member.SetDeliveryPaused(false)
+	r.link.SetDeliveryPaused(false)
 	r.wantFeedLines(r.feed,
 		"done tag=1 id=1 errno=0", "done tag=1 id=2 errno=0", `value tag=1 id=3 data=t\040o`, "done tag=1 id=3 errno=0 valid=1", "released tag=1 errno=0")
 
@@ -127,7 +127,7 @@ func TestChannelMarksAValueOnlyAfterUnfinishedWork(t *testing.T) {
 func TestChannelReportsALossBeforeTheFailureThatItCauses(t *testing.T) {
 	r := newChannelRig(t)
 	r.ask("lock tag=1 dir=1 name=a ex,create", "granted tag=1 ")
-	r.member.SetPartitioned(true)
+	r.link.SetPartitioned(true)
 	r.clockAhead.Add(int64(time.Hour))
 	r.send("set tag=1 id=1 data=x")
 	if before, _, _ := strings.Cut(r.awaitLine("done tag=1 id=1 errno=5"), "done"); !strings.Contains(before, "lost tag=1") {
@@ -175,11 +175,11 @@ func TestChannelTakesABurstWithinTheMemoryLimit(t *testing.T) {
 	ballast := int(ledger.Limit().PerUser) - count*backgroundOpenBytes/2
 	ledger.Add(feedUser, ballast)
 
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	for tag := 1; tag <= count; tag++ {
 		r.send("lock tag=%d dir=1 name=key%d ex,create", tag, tag)
 	}
-	r.member.SetDeliveryPaused(false)
+	r.link.SetDeliveryPaused(false)
 	for granted := 0; granted < count; {
 		text := r.readFeed(r.feed)
 		if strings.Contains(text, "failed") {
@@ -193,12 +193,12 @@ func TestChannelTakesABurstWithinTheMemoryLimit(t *testing.T) {
 
 func TestChannelTimesOutARequestBehindABurst(t *testing.T) {
 	r := newChannelRig(t)
-	r.member.SetDeliveryPaused(true)
+	r.link.SetDeliveryPaused(true)
 	for tag := 1; tag <= maxLaneWidth; tag++ {
 		r.send("lock tag=%d dir=1 name=key%d ex,create", tag, tag)
 	}
 	r.ask("lock tag=9999 dir=1 name=late ex,create,wait=10ms", failedLine(9999, syscall.ETIMEDOUT))
-	r.member.SetDeliveryPaused(false)
+	r.link.SetDeliveryPaused(false)
 	r.closeAndCheck()
 }
 

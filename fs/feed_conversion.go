@@ -36,7 +36,7 @@ func (c *feedConversion) noteNotice(n *notice.Notice) (isOutcome bool) {
 // openConversion handles the OPEN of an alias with the convert= or cancel option. The descriptor
 // that it returns is an empty file.
 func (gf *generatedFiles) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	h, errno := gf.finder.findFeedMember(in.Uid, a.openRequest())
+	h, errno := gf.finder.findByFeed(in.Uid, a.openRequest())
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
@@ -103,6 +103,6 @@ func (ln *lockNotices) setFeedConversion(h *handle, conversion feedConversion) {
 	defer h.noticesMu.Unlock()
 	h.notices.conversion = conversion
 	if !conversion.isWaiting {
-		h.notices.feedMember.NoteChange() // the feed may have skipped the lock in the meantime
+		h.notices.feedTopic.NoteChange() // the feed may have skipped the lock in the meantime
 	}
 }

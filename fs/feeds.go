@@ -64,9 +64,9 @@ func (m *core) findFeed(uid uint32, id uint64) *feed.Feed {
 	return m.feeds.Find(feed.Key{UID: uid, ID: id})
 }
 
-// findFeedMember returns the handle that an alias names by its feed and tag. It must be a handle of
+// findByFeed returns the handle that an alias names by its feed and tag. It must be a handle of
 // the alias's own file.
-func (lf *lockFinder) findFeedMember(uid uint32, o openRequest) (*handle, syscall.Errno) {
+func (lf *lockFinder) findByFeed(uid uint32, o openRequest) (*handle, syscall.Errno) {
 	file := lf.findFeed(uid, o.feedID)
 	if file == nil {
 		return nil, syscall.ENXIO
@@ -80,16 +80,16 @@ func (lf *lockFinder) findFeedMember(uid uint32, o openRequest) (*handle, syscal
 
 // joinFeed adds the handle to a feed of the user who opened it. It returns nil if there is no such
 // feed, or if the handle has been closed.
-func (ln *lockNotices) joinFeed(h *handle, id, tag uint64, reportsBlocking bool) *feed.Member {
+func (ln *lockNotices) joinFeed(h *handle, id, tag uint64, reportsBlocking bool) *feed.Topic {
 	file := ln.findFeed(h.lock.OpenerUID, id)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if file == nil || h.isClosed {
 		return nil
 	}
-	ln.ensureQueue(h).feedMember = file.Join(tag, h)
+	ln.ensureQueue(h).feedTopic = file.Join(tag, h)
 	h.notices.reportsBlocking = reportsBlocking
-	return h.notices.feedMember
+	return h.notices.feedTopic
 }
 
 // rejoinFeed links a handle to its feed, if any, once a reload has imported both.
@@ -97,9 +97,9 @@ func (ln *lockNotices) rejoinFeed(h *handle, x *HandleHandover) {
 	if x.FeedID == 0 {
 		return
 	}
-	if member := ln.joinFeed(h, x.FeedID, x.Tag, x.ReportsBlocking); member != nil {
+	if topic := ln.joinFeed(h, x.FeedID, x.Tag, x.ReportsBlocking); topic != nil {
 		ln.setFeedConversion(h, feedConversion{id: x.Conversion, isWaiting: x.IsConverting, errno: syscall.Errno(x.ConversionErrno)})
-		member.NoteChange()
+		topic.NoteChange()
 	}
 }
 

@@ -176,7 +176,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			l := newLeaseRig(t)
-			l.member.SetPartitioned(true)
+			l.link.SetPartitioned(true)
 			l.clockAhead.Store(int64(time.Hour))
 			for range 2 {
 				if st := test.do(l); st != test.want {
@@ -207,7 +207,7 @@ func TestKernelCacheTimeIsLimitedByLease(t *testing.T) {
 			t.Errorf("%s is cached for %v, attributes for %v; want both between 0 and the lease of 10 s", name, e, a)
 		}
 	}
-	l.member.SetPartitioned(true)
+	l.link.SetPartitioned(true)
 	l.clockAhead.Store(int64(9 * time.Second))
 	for _, name := range []string{"a", "absent"} {
 		if e, a := look(name); max(e, a) > time.Second {

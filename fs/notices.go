@@ -27,8 +27,8 @@ type noticeQueue struct {
 
 	pollWaiters conn.PollWaiters
 
-	feedMember      *feed.Member // nil unless the lock was requested with a feed
-	reportsBlocking bool         // the feed reports Blocking notices too
+	feedTopic       *feed.Topic // nil unless the lock was requested with a feed
+	reportsBlocking bool        // the feed reports Blocking notices too
 	conversion      feedConversion
 }
 
@@ -165,8 +165,8 @@ func (ln *lockNotices) deliver(h *handle, n notice.Notice) {
 	isOutcome := n.Kind == notice.Granted || n.Kind == notice.Failed || n.Kind == notice.Lost
 	endsConversion := h.notices.conversion.noteNotice(&n)
 	isWanted := n.Kind == notice.Blocking && h.notices.reportsBlocking
-	if (isOutcome || endsConversion || isWanted) && h.notices.feedMember != nil {
-		h.notices.feedMember.NoteChange()
+	if (isOutcome || endsConversion || isWanted) && h.notices.feedTopic != nil {
+		h.notices.feedTopic.NoteChange()
 	}
 	ln.updateCharge(h)
 	h.noticesMu.Unlock()
@@ -258,8 +258,8 @@ func (ln *lockNotices) discard(h *handle) {
 	if h.notices != nil {
 		h.notices.queue = nil
 		ln.updateCharge(h)
-		if member := h.notices.feedMember; member != nil {
-			member.Leave()
+		if topic := h.notices.feedTopic; topic != nil {
+			topic.Leave()
 		}
 	}
 }

@@ -25,7 +25,7 @@ type rig struct {
 	stoppedAt  atomic.Int64 // if not 0, the host's clock stays at this reading
 	log        *lockdtest.Log
 	host       *lockd.Host
-	member     *lockdtest.Link
+	link       *lockdtest.Link
 	hostMounts *HostMounts
 	lock,
 	posix,
@@ -38,15 +38,15 @@ func newRig(tb testing.TB) *rig {
 	logger := slog.New(slog.NewTextHandler(io.Discard, nil))
 	log := lockdtest.New()
 	tb.Cleanup(log.Close)
-	r := &rig{tb: tb, log: log, member: log.NewLink()}
+	r := &rig{tb: tb, log: log, link: log.NewLink()}
 	start := time.Now()
 	r.host = lockd.New(lockd.Config{
-		Name: "test", Log: r.member, Logger: logger, OpTimeout: time.Second,
+		Name: "test", Log: r.link, Logger: logger, OpTimeout: time.Second,
 		Now: func() int64 {
 			return cmp.Or(r.stoppedAt.Load(), int64(time.Hour)+int64(time.Since(start))+r.clockAhead.Load())
 		},
 	})
-	r.member.Attach(r.host)
+	r.link.Attach(r.host)
 	r.hostMounts = NewHostMounts(r.host)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -54,8 +54,8 @@ func newRig(tb testing.TB) *rig {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		r.member.SetPartitioned(false)
-		r.member.SetDeliveryPaused(false)
+		r.link.SetPartitioned(false)
+		r.link.SetDeliveryPaused(false)
 		r.host.Close()
 	})
 	view := func(v MountView) *FS {

@@ -50,8 +50,8 @@ func TestCommitWaitsThroughShortOutage(t *testing.T) {
 		node := r.makeValue("old")
 		fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
 		r.write(r.lock, fh, 0, "new", writer, fuse.OK)
-		r.member.SetPartitioned(true)
-		time.AfterFunc(3*time.Second, func() { r.member.SetPartitioned(false) }) // three operation timeouts
+		r.link.SetPartitioned(true)
+		time.AfterFunc(3*time.Second, func() { r.link.SetPartitioned(false) }) // three operation timeouts
 		r.flush(r.lock, fh, writer, fuse.OK)
 		r.wantValue(node, "new")
 		r.wantValid(node, true)
@@ -64,12 +64,12 @@ func TestCommitGivesUpOnlyWithItsLock(t *testing.T) {
 		node := r.makeValue("old")
 		fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
 		r.write(r.lock, fh, 0, "lost", writer, fuse.OK)
-		r.member.SetOutcomeFunc(dropProposal)
+		r.link.SetOutcomeFunc(dropProposal)
 		r.flush(r.lock, fh, writer, fuse.EIO)
 		r.flock(r.lock, fh, syscall.F_WRLCK, fuse.Status(syscall.ENOLCK))
 		r.flush(r.lock, fh, writer, fuse.OK)
 
-		r.member.SetOutcomeFunc(nil)
+		r.link.SetOutcomeFunc(nil)
 		r.read(r.lock, r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK), "old")
 		r.wantValid(node, false)
 	})

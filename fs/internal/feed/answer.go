@@ -19,7 +19,7 @@ const (
 // An Answer is a line that is reported once, in response to a request on a channel. Its fields are
 // exported because it is handed over in a reload.
 type Answer struct {
-	Head string // without a newline, and well below maxMemberSize
+	Head string // without a newline, and well below maxTopicSize
 	Tail []byte // follows Head, escaped; it must not be modified
 	// IsTailOptional drops what does not fit into one read. Otherwise the rest follows in further
 	// lines with the same Head.

@@ -2,7 +2,7 @@
 // outcome of many lock requests, so that a program without poll(2) and ioctl(2) can wait for all of
 // them in one read(2). The manual's protocol.md describes the format.
 //
-// A feed queues no events. It only remembers which of its members have changed, and asks for their
+// A feed queues no events. It only remembers which of its topics have changed, and asks for their
 // state when it is read. So it cannot overflow, and after a reload it simply reports all of them
 // again. The exception is the answers of a channel, which are limited; see answer.go.
 package feed
@@ -21,32 +21,32 @@ import (
 )
 
 const (
-	// MinReadSize is the smallest buffer that a read accepts. It fits the lease and one member.
-	MinReadSize   = 256
-	maxMemberSize = 160 // of one member's lines, unless there is room for a longer reason
+	// MinReadSize is the smallest buffer that a read accepts. It fits the lease and one topic.
+	MinReadSize  = 256
+	maxTopicSize = 160 // of one topic's lines, unless there is room for a longer reason
 
 	// A read returns after maxReadTime even if nothing has changed. With a short session TTL it
 	// returns sooner, so that its program's view of the lease stays current.
 	maxReadTime = 250 * time.Millisecond
 	readsPerTTL = 40
 
-	feedBytes   = 576 // the client memory of a feed
-	memberBytes = 160 // and of each of its members
+	feedBytes  = 576 // the client memory of a feed
+	topicBytes = 160 // and of each of its topics
 )
 
 // A Feed is an open name@events,feed=ID. It implements virtualfile.File.
 type Feed struct {
 	table *Table
 	key   Key
-	wake  chan struct{} // receives a value when a member changes
+	wake  chan struct{} // receives a value when a topic changes
 
 	waitLimit *quota.Limit // nil unless max-user-waiters applies to the user
 	wasRead   atomic.Bool
 
 	mu          sync.Mutex
-	changed     list.List          // of *Member and *Answer, oldest first
-	members     map[uint64]*Member // by tag
-	answerBytes int                // the client memory of the answers in changed
+	changed     list.List         // of *Topic and *Answer, oldest first
+	topics      map[uint64]*Topic // by tag
+	answerBytes int               // the client memory of the answers in changed
 	delivery    delivery
 	isEnded     bool
 }
@@ -72,7 +72,7 @@ func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 
 	// Read the lease before the locks. In the opposite order, it could belong to a newer session.
 	text := f.appendLease(buf[:0])
-	for len(buf)-len(text) >= maxMemberSize {
+	for len(buf)-len(text) >= maxTopicSize {
 		next := f.takeChanged(len(buf) - len(text))
 		if next == nil {
 			break
@@ -82,7 +82,7 @@ func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 	return len(text), 0
 }
 
-// awaitChange returns once a member has changed, the time is up, or the caller is interrupted. An
+// awaitChange returns once a topic has changed, the time is up, or the caller is interrupted. An
 // interrupt is not an error, because there is always the lease to report.
 func (f *Feed) awaitChange(c *lockd.Call) {
 	if f.hasChanges() {
@@ -114,9 +114,9 @@ func (f *Feed) hasChanges() bool {
 	return f.changed.Len() > 0 || f.isEnded
 }
 
-// A report is a *Member or an *Answer.
+// A report is a *Topic or an *Answer.
 type report interface {
-	// appendLines adds at most room bytes, which must be at least maxMemberSize.
+	// appendLines adds at most room bytes, which must be at least maxTopicSize.
 	appendLines(text []byte, room int) []byte
 }
 
@@ -128,13 +128,13 @@ func (f *Feed) takeChanged(room int) report {
 	if first == nil {
 		return nil
 	}
-	member, isMember := first.Value.(*Member)
-	if !isMember {
+	topic, isTopic := first.Value.(*Topic)
+	if !isTopic {
 		return f.takeAnswer(first, room)
 	}
 	f.changed.Remove(first)
-	member.position = nil
-	return member
+	topic.position = nil
+	return topic
 }
 
 func (f *Feed) wakeReader() {
@@ -164,7 +164,7 @@ func (f *Feed) appendLease(text []byte) []byte {
 // Poll always reports the feed as readable. A program that can poll has no need for a feed.
 func (f *Feed) Poll(uint64, uint32) uint32 { return conn.PollReadable }
 
-// Release closes the feed. Its members keep their locks.
+// Release closes the feed. Its topics keep their locks.
 func (f *Feed) Release() {
 	f.End()
 	f.table.remove(f.key)

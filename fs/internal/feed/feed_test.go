@@ -67,16 +67,16 @@ func readChanges(t *testing.T, f *Feed, c *lockd.Call, size int) []string {
 func TestLongestLinesAreNeitherCutNorLost(t *testing.T) {
 	runWithFeed(t, time.Hour, func(t *testing.T, f *Feed) {
 		longest := &fakeRequest{Status{Outcome: Granted, Token: math.MaxUint64, ValueSize: math.MaxInt}}
-		var members []*Member
+		var topics []*Topic
 		var want []string
 		for i := range uint64(10) {
 			tag := math.MaxUint64 - i
-			members = append(members, f.Join(tag, longest))
+			topics = append(topics, f.Join(tag, longest))
 			want = append(want, fmt.Sprintf("granted tag=%d token=18446744073709551615 size=%d valid=0", tag, math.MaxInt))
 		}
 
 		for size := MinReadSize; size < 3*MinReadSize; size++ {
-			for _, m := range members {
+			for _, m := range topics {
 				m.NoteChange()
 			}
 			if _, errno := f.Read(new(lockd.Call), 0, make([]byte, MinReadSize-1)); errno != syscall.EINVAL {
@@ -93,19 +93,19 @@ func TestLongestLinesAreNeitherCutNorLost(t *testing.T) {
 	})
 }
 
-func TestEachChangedMemberIsReportedOnceWithItsLatestStatus(t *testing.T) {
+func TestEachChangedTopicIsReportedOnceWithItsLatestStatus(t *testing.T) {
 	runWithFeed(t, time.Minute, func(t *testing.T, f *Feed) {
 		first := &fakeRequest{Status{Outcome: Granted}}
 		second := &fakeRequest{Status{Outcome: Failed, Errno: syscall.EPERM}}
-		firstMember := f.Join(1, first)
-		firstMember.NoteChange()
+		firstTopic := f.Join(1, first)
+		firstTopic.NoteChange()
 		f.Join(2, second).NoteChange()
 		f.Join(3, &fakeRequest{Status{Outcome: Waiting}}).NoteChange()
 		closed := f.Join(4, second)
 		closed.NoteChange()
 		closed.Leave()
 		first.status = Status{Outcome: Lost}
-		firstMember.NoteChange()
+		firstTopic.NoteChange()
 
 		got := readChanges(t, f, new(lockd.Call), 4096)
 		if want := []string{"lost tag=1", "failed tag=2 errno=1"}; !slices.Equal(got, want) {
@@ -128,13 +128,13 @@ func TestReadEndsAtAChangeAnInterruptOrItsTimeLimit(t *testing.T) {
 	} {
 		runWithFeed(t, test.ttl, func(t *testing.T, f *Feed) {
 			// A change that has been read already must not end the next read.
-			member := f.Join(1, &fakeRequest{Status{Outcome: Lost}})
-			member.NoteChange()
+			topic := f.Join(1, &fakeRequest{Status{Outcome: Lost}})
+			topic.NoteChange()
 			readChanges(t, f, new(lockd.Call), MinReadSize)
 
 			cancel := make(chan struct{})
 			if test.isChanged {
-				time.AfterFunc(soon, member.NoteChange)
+				time.AfterFunc(soon, topic.NoteChange)
 			}
 			if test.isInterrupted {
 				time.AfterFunc(soon, func() { close(cancel) })
@@ -159,10 +159,10 @@ func TestReadEndsAtAChangeAnInterruptOrItsTimeLimit(t *testing.T) {
 	}
 }
 
-func TestReloadDoesNotAddAMemberToALaterFeedWithTheSameID(t *testing.T) {
+func TestReloadDoesNotAddATopicToALaterFeedWithTheSameID(t *testing.T) {
 	runWithFeed(t, time.Minute, func(t *testing.T, f *Feed) {
-		member := f.Join(5, new(fakeRequest))
-		if id, tag := member.Export(); id != key.ID || tag != 5 {
+		topic := f.Join(5, new(fakeRequest))
+		if id, tag := topic.Export(); id != key.ID || tag != 5 {
 			t.Errorf("Export = %d, %d; want %d, 5", id, tag, key.ID)
 		}
 
@@ -170,8 +170,8 @@ func TestReloadDoesNotAddAMemberToALaterFeedWithTheSameID(t *testing.T) {
 		if _, errno := f.table.Open(key); errno != 0 {
 			t.Fatalf("Open after Release = %v, want success", errno)
 		}
-		if id, _ := member.Export(); id != 0 {
-			t.Errorf("Export = feed %d after the member's feed was closed, want 0", id)
+		if id, _ := topic.Export(); id != 0 {
+			t.Errorf("Export = feed %d after the topic's feed was closed, want 0", id)
 		}
 	})
 }

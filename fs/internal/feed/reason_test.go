@@ -21,9 +21,9 @@ func TestLossIsReportedWithItsReason(t *testing.T) {
 
 func TestLongReasonIsCutShortToFitTheBuffer(t *testing.T) {
 	runWithFeed(t, time.Minute, func(t *testing.T, f *Feed) {
-		member := f.Join(1, &fakeRequest{Status{Outcome: Lost, Reason: strings.Repeat(" ", 500)}})
+		topic := f.Join(1, &fakeRequest{Status{Outcome: Lost, Reason: strings.Repeat(" ", 500)}})
 		for size := MinReadSize; size < MinReadSize+len(`\040`); size++ {
-			member.NoteChange()
+			topic.NoteChange()
 			got := readChanges(t, f, new(lockd.Call), size)
 			if len(got) != 1 || !strings.HasSuffix(got[0], `\040`) {
 				t.Errorf("lines in %d bytes = %q, want one that ends with a whole escape", size, got)

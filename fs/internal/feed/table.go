@@ -37,7 +37,7 @@ func (t *Table) Open(key Key) (*Feed, syscall.Errno) {
 	if t.feeds == nil {
 		t.feeds = make(map[Key]*Feed)
 	}
-	f := &Feed{table: t, key: key, wake: make(chan struct{}, 1), members: make(map[uint64]*Member)}
+	f := &Feed{table: t, key: key, wake: make(chan struct{}, 1), topics: make(map[uint64]*Topic)}
 	f.waitLimit = waitLimitOf(t.Host, key.UID)
 	t.feeds[key] = f
 	return f, 0

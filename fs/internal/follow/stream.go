@@ -48,12 +48,12 @@ type Stream struct {
 	subscription *notice.Subscription // nil for values, which need no notices about locks
 	openIndex    uint64               // of the view at the open; the stream ignores earlier edits
 
-	waiters    conn.PollWaiters
-	feedMember atomic.Pointer[feed.Member]
-	wake       chan struct{} // for a blocking read
-	timer      *time.Timer   // sets isDue
-	isDue      atomic.Bool   // the next read reports even without news
-	hasRest    atomic.Bool   // rest is not empty, or the stream has failed
+	waiters   conn.PollWaiters
+	feedTopic atomic.Pointer[feed.Topic]
+	wake      chan struct{} // for a blocking read
+	timer     *time.Timer   // sets isDue
+	isDue     atomic.Bool   // the next read reports even without news
+	hasRest   atomic.Bool   // rest is not empty, or the stream has failed
 
 	turn     await.Turnstile // serializes reads; guards the fields below
 	progress progress
@@ -195,16 +195,16 @@ func (s *Stream) Wake() {
 	default:
 	}
 	s.source.Waker.Wake(&s.waiters)
-	if member := s.feedMember.Load(); member != nil {
-		member.NoteChange()
+	if topic := s.feedTopic.Load(); topic != nil {
+		topic.NoteChange()
 	}
 }
 
 // JoinFeed makes a feed report whenever the stream may have something to read.
 func (s *Stream) JoinFeed(f *feed.Feed, tag uint64) {
-	member := f.Join(tag, s)
-	s.feedMember.Store(member)
-	member.NoteChange()
+	topic := f.Join(tag, s)
+	s.feedTopic.Store(topic)
+	topic.NoteChange()
 }
 
 // FeedStatus implements [feed.Request].
@@ -221,8 +221,8 @@ func (s *Stream) Release() {
 	if s.subscription != nil {
 		s.subscription.Close()
 	}
-	if member := s.feedMember.Load(); member != nil {
-		member.Leave()
+	if topic := s.feedTopic.Load(); topic != nil {
+		topic.Leave()
 	}
 	s.source.Host.Memory().Set(&s.charge, 0)
 }
@@ -256,8 +256,8 @@ func (s *Stream) Export() *Handover {
 	for _, e := range p.list.entries {
 		x.ClearAt = max(x.ClearAt, e.keepUntil)
 	}
-	if member := s.feedMember.Load(); member != nil {
-		x.FeedID, x.Tag = member.Export()
+	if topic := s.feedTopic.Load(); topic != nil {
+		x.FeedID, x.Tag = topic.Export()
 	}
 	return x
 }

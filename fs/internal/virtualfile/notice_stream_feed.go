@@ -4,9 +4,9 @@ import "github.com/lockfs/lockfs/fs/internal/feed"
 
 // JoinFeed makes a feed report whenever the stream has something to read.
 func (s *NoticeStream) JoinFeed(f *feed.Feed, tag uint64) {
-	member := f.Join(tag, s)
-	s.feedMember.Store(member)
-	member.NoteChange()
+	topic := f.Join(tag, s)
+	s.feedTopic.Store(topic)
+	topic.NoteChange()
 }
 
 // FeedStatus implements [feed.Request].

@@ -45,8 +45,8 @@ type Request interface {
 	FeedStatus() Status
 }
 
-// A Member links a lock request to its feed.
-type Member struct {
+// A Topic links a lock request to its feed.
+type Topic struct {
 	feed     *Feed
 	tag      uint64
 	request  Request
@@ -54,86 +54,86 @@ type Member struct {
 	hasLeft  bool          // guarded by feed.mu
 }
 
-// Join makes the feed report on a request, under a tag that the program chose. The member is charged
+// Join makes the feed report on a request, under a tag that the program chose. The topic is charged
 // to the feed's user until it leaves.
-func (f *Feed) Join(tag uint64, request Request) *Member {
-	f.table.Host.Memory().Add(f.key.UID, memberBytes)
-	m := &Member{feed: f, tag: tag, request: request}
+func (f *Feed) Join(tag uint64, request Request) *Topic {
+	f.table.Host.Memory().Add(f.key.UID, topicBytes)
+	t := &Topic{feed: f, tag: tag, request: request}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.members[tag] = m
-	return m
+	f.topics[tag] = t
+	return t
 }
 
 // Find returns the request that last joined under a tag, or nil if it has left.
 func (f *Feed) Find(tag uint64) Request {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m := f.members[tag]; m != nil {
-		return m.request
+	if t := f.topics[tag]; t != nil {
+		return t.request
 	}
 	return nil
 }
 
 // NoteChange makes the feed's next read report the request's status.
-func (m *Member) NoteChange() {
-	f := m.feed
+func (t *Topic) NoteChange() {
+	f := t.feed
 	f.mu.Lock()
-	if m.position == nil && !m.hasLeft {
-		m.position = f.changed.PushBack(m)
+	if t.position == nil && !t.hasLeft {
+		t.position = f.changed.PushBack(t)
 	}
 	f.mu.Unlock()
 	f.wakeReader()
 }
 
 // Leave drops any unread change, and makes the feed ignore later ones.
-func (m *Member) Leave() {
-	f := m.feed
-	f.table.Host.Memory().Add(f.key.UID, -memberBytes)
+func (t *Topic) Leave() {
+	f := t.feed
+	f.table.Host.Memory().Add(f.key.UID, -topicBytes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m.hasLeft = true
-	if f.members[m.tag] == m {
-		delete(f.members, m.tag)
+	t.hasLeft = true
+	if f.topics[t.tag] == t {
+		delete(f.topics, t.tag)
 	}
-	if m.position != nil {
-		f.changed.Remove(m.position)
+	if t.position != nil {
+		f.changed.Remove(t.position)
 	}
 }
 
 // Export returns what the next daemon needs to make the request join its feed again. The ID is 0 if
 // the feed was closed, because another feed may have taken its ID since.
-func (m *Member) Export() (feedID, tag uint64) {
-	f := m.feed
+func (t *Topic) Export() (feedID, tag uint64) {
+	f := t.feed
 	if f.table.Find(f.key) != f {
 		return 0, 0
 	}
-	return f.key.ID, m.tag
+	return f.key.ID, t.tag
 }
 
-func (m *Member) appendLines(text []byte, room int) []byte {
-	s := m.request.FeedStatus()
+func (t *Topic) appendLines(text []byte, room int) []byte {
+	s := t.request.FeedStatus()
 	valid := 0
 	if s.IsValid {
 		valid = 1
 	}
 	switch s.Outcome {
 	case Granted:
-		text = fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d", m.tag, s.Token, s.ValueSize, valid)
+		text = fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d", t.tag, s.Token, s.ValueSize, valid)
 		text = endWithValue(text, s.Value, room)
 	case Converted:
 		text = fmt.Appendf(text, "converted tag=%d id=%d errno=%d mode=%v token=%d size=%d valid=%d",
-			m.tag, s.Conversion, int(s.Errno), s.Mode, s.Token, s.ValueSize, valid)
+			t.tag, s.Conversion, int(s.Errno), s.Mode, s.Token, s.ValueSize, valid)
 		text = endWithValue(text, s.Value, room)
 	case Failed:
-		text = fmt.Appendf(text, "failed tag=%d errno=%d\n", m.tag, int(s.Errno))
+		text = fmt.Appendf(text, "failed tag=%d errno=%d\n", t.tag, int(s.Errno))
 	case Lost:
-		text = append(text, lostLine(m.tag, s.Reason, room)...)
+		text = append(text, lostLine(t.tag, s.Reason, room)...)
 	case Ready:
-		text = fmt.Appendf(text, "ready tag=%d\n", m.tag)
+		text = fmt.Appendf(text, "ready tag=%d\n", t.tag)
 	}
 	if s.IsBlocking {
-		text = fmt.Appendf(text, "blocking tag=%d\n", m.tag)
+		text = fmt.Appendf(text, "blocking tag=%d\n", t.tag)
 	}
 	return text
 }
@@ -144,7 +144,7 @@ const maxGrantValue = 1024
 // endWithValue ends the line of a grant, and adds the value if it is small and certain to fit.
 func endWithValue(text, value []byte, room int) []byte {
 	const field = " data="
-	fits := maxMemberSize+len(field)+maxEscapedSize*len(value) <= room
+	fits := maxTopicSize+len(field)+maxEscapedSize*len(value) <= room
 	if len(value) > 0 && len(value) <= maxGrantValue && fits {
 		text = notice.AppendEscaped(append(text, field...), string(value))
 	}
