@@ -8,13 +8,11 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
-	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // This file implements the background alias option, as in KEY@ex,create,async,background.
@@ -50,35 +48,6 @@ type backgroundOpen struct {
 	position     *list.Element
 	turn         chan struct{} // closed once no earlier open of the name is left
 	stop         chan struct{} // closed to interrupt the goroutine
-}
-
-// open handles the OPEN of an alias with the background option.
-func (s *backgroundOpens) open(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	switch {
-	case in.Flags&(syscall.O_TRUNC|syscall.O_SYNC) != 0, s.rules.hasDomains:
-		return fuse.EINVAL
-	case a.FeedID != 0 && s.findFeed(in.Uid, a.FeedID) == nil:
-		return fuse.Status(syscall.ENXIO)
-	}
-	if err := s.host.Memory().Check(in.Uid, fileBytes+backgroundOpenBytes); err != nil {
-		return status(err, lockCall)
-	}
-
-	b := &backgroundOpen{opens: s, in: *in, alias: a}
-	fileID, errno := b.start(s.call(&in.InHeader, cancel))
-	out.Fh = fileID
-	out.OpenFlags = fuse.FOPEN_DIRECT_IO
-	return fuse.Status(errno)
-}
-
-// openForChannel is like openInBackground, for a channel's request. c describes the channel's process.
-// It returns the ID of the handle.
-func (s *backgroundOpens) openForChannel(c *lockd.Call, a aliasNode, flags uint32, lane *openLane) (fileID uint64, _ syscall.Errno) {
-	b := &backgroundOpen{opens: s, alias: a, process: c.PID, lane: lane}
-	b.in.NodeId = nodeid.Channel
-	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: c.UID, Gid: c.GID}, Pid: c.PID}
-	b.in.Flags = flags
-	return b.start(c)
 }
 
 // start requests the lock, or else leaves that to a goroutine. It returns the ID of the handle.
@@ -236,45 +205,6 @@ func (b *backgroundOpen) requestLock(c *lockd.Call, ino uint64, proven permissio
 	return h, 0
 }
 
-// requestWithoutWaiting is the counterpart of handle.open.
-func (fo *fileOpener) requestWithoutWaiting(c *lockd.Call, h *handle, o openRequest, isTryLock bool) error {
-	isBusy := fo.hostMounts.pendingOps.DoneOf(h.ino) != nil
-	n := h.currentNode()
-	switch {
-	case isBusy || n == nil || n.IsUnlinked():
-		return state.NotFound
-	case n.Symlink:
-		return state.IsSymlink
-	}
-
-	fo.setPermissions(c, h, n, o.kernelChecked)
-	if err := fo.locks.checkRequest(h, o.mode, o.flags); err != nil {
-		return err
-	}
-	if err := fo.locks.requestAsync(c, h, o.lockRequest(isTryLock)); err != nil {
-		return err
-	}
-	if fo.hasMissedFile(h) {
-		return state.NotFound
-	}
-	if o.grace != 0 {
-		return fo.locks.setGrace(h, o.grace)
-	}
-	return nil
-}
-
-// hasMissedFile reports whether a request came just after the release that deletes its file. The
-// open must then start over while it still has its turn, or later opens would overtake it. A check
-// before the request would not do, because the release could come in between.
-func (fo *fileOpener) hasMissedFile(h *handle) bool {
-	if h.lock.Mode() != queue.None {
-		return false
-	}
-	isReleasing := fo.host.IsReleasingLazily(h.ino) // for a directory: one of its files
-	n := h.currentNode()
-	return n == nil || (isReleasing && !n.Dir)
-}
-
 // replacePlaceholder makes the program's descriptor refer to h, or closes h if the program has given
 // up. The feed and the pollers hear of a grant only afterward, so they never find the placeholder.
 func (b *backgroundOpen) replacePlaceholder(h *handle) {
@@ -336,29 +266,23 @@ func (b *backgroundOpen) export() BackgroundOpenHandover {
 	return x
 }
 
-// importFrom restores the opens, paused, once their placeholders, aliases and channels have been imported.
-func (s *backgroundOpens) importFrom(h *Handover, laneOf laneFinder) {
-	s.pause()
-	for _, x := range h.BackgroundOpens {
-		s.importOpen(x, laneOf)
+// patienceInLane returns how much longer an open with a timeout may wait for room. A try-lock waits
+// as long as its lane moves. The caller must hold mu.
+func (b *backgroundOpen) patienceInLane() time.Duration {
+	since, limit := b.openedAt, b.alias.Wait
+	if b.isTryLock() {
+		since, limit = max(b.openedAt, b.lane.movedAt), maxTryLockDelay
 	}
+	return limit - (b.opens.host.Now() - since)
 }
 
-// A laneFinder returns the lane of the channel that a user has on a feed.
-type laneFinder func(uid uint32, feedID uint64) *openLane
-
-func (s *backgroundOpens) importOpen(x BackgroundOpenHandover, laneOf laneFinder) {
-	h := s.handles.getHandle(x.FileID)
-	s.notices.forgetFailure(h)
-
-	b := &backgroundOpen{opens: s, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
-	b.alias, _ = s.aliases.Get(h.nodeID())
-	if x.ChannelAlias != nil {
-		b.alias = importAlias(*x.ChannelAlias)
-		b.lane = laneOf(h.lock.OpenerUID, b.alias.FeedID)
+func (b *backgroundOpen) leaveLaneQueue() {
+	b.lane.queue.Remove(b.lanePosition)
+	b.lanePosition = nil
+	if b.laneTimer != nil {
+		b.laneTimer.Stop()
 	}
-	b.in.NodeId = h.nodeID()
-	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: h.lock.OpenerUID, Gid: x.GID}, Pid: h.lock.Opener}
-	b.in.Flags = x.Flags
-	s.add(b)
+	b.opens.host.Memory().Add(b.in.Uid, -queuedOpenBytes)
 }
+
+func (b *backgroundOpen) isAdmitted() bool { return b.lanePosition == nil }

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
 const (
@@ -75,16 +77,6 @@ func (s *backgroundOpens) add(b *backgroundOpen) {
 	}
 }
 
-// patienceInLane returns how much longer an open with a timeout may wait for room. A try-lock waits
-// as long as its lane moves. The caller must hold mu.
-func (b *backgroundOpen) patienceInLane() time.Duration {
-	since, limit := b.openedAt, b.alias.Wait
-	if b.isTryLock() {
-		since, limit = max(b.openedAt, b.lane.movedAt), maxTryLockDelay
-	}
-	return limit - (b.opens.host.Now() - since)
-}
-
 // expireInLane fails an open that has waited for room for too long.
 func (s *backgroundOpens) expireInLane(b *backgroundOpen) {
 	const reloadPollInterval = 100 * time.Millisecond
@@ -123,17 +115,6 @@ func (s *backgroundOpens) fillLane(lane *openLane) {
 		s.admit(b)
 	}
 }
-
-func (b *backgroundOpen) leaveLaneQueue() {
-	b.lane.queue.Remove(b.lanePosition)
-	b.lanePosition = nil
-	if b.laneTimer != nil {
-		b.laneTimer.Stop()
-	}
-	b.opens.host.Memory().Add(b.in.Uid, -queuedOpenBytes)
-}
-
-func (b *backgroundOpen) isAdmitted() bool { return b.lanePosition == nil }
 
 // start runs an open in a goroutine. The caller must hold mu.
 func (s *backgroundOpens) start(b *backgroundOpen) {
@@ -269,4 +250,31 @@ func (s *backgroundOpens) exportTo(h *Handover) {
 			x.Handle.Notices = append(x.Handle.Notices, b.failureNotice(syscall.ESTALE).Export())
 		}
 	}
+}
+
+// importFrom restores the opens, paused, once their placeholders, aliases and channels have been imported.
+func (s *backgroundOpens) importFrom(h *Handover, laneOf laneFinder) {
+	s.pause()
+	for _, x := range h.BackgroundOpens {
+		s.importOpen(x, laneOf)
+	}
+}
+
+// A laneFinder returns the lane of the channel that a user has on a feed.
+type laneFinder func(uid uint32, feedID uint64) *openLane
+
+func (s *backgroundOpens) importOpen(x BackgroundOpenHandover, laneOf laneFinder) {
+	h := s.handles.getHandle(x.FileID)
+	s.notices.forgetFailure(h)
+
+	b := &backgroundOpen{opens: s, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
+	b.alias, _ = s.aliases.Get(h.nodeID())
+	if x.ChannelAlias != nil {
+		b.alias = importAlias(*x.ChannelAlias)
+		b.lane = laneOf(h.lock.OpenerUID, b.alias.FeedID)
+	}
+	b.in.NodeId = h.nodeID()
+	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: h.lock.OpenerUID, Gid: x.GID}, Pid: h.lock.Opener}
+	b.in.Flags = x.Flags
+	s.add(b)
 }

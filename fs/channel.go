@@ -1,15 +1,11 @@
 package fs
 
 import (
-	"context"
-	"maps"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/lockfs/lockfs/fs/internal/feed"
-	"github.com/lockfs/lockfs/fs/internal/pause"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 )
@@ -56,13 +52,6 @@ type channel struct {
 	readyLocks      []*channelLock          // those whose next request waits for a worker
 	workerCount     int
 	descriptorCount int
-}
-
-func (t *channels) newChannel(file *feed.Feed, uid, process uint32) *channel {
-	return &channel{
-		channels: t, feed: file, uid: uid, process: process, ended: make(chan struct{}),
-		dirs: make(map[uint32]attachedDir), locks: make(map[uint64]*channelLock),
-	}
 }
 
 // checkSender returns an error unless the thread may make requests. A child that has inherited the
@@ -198,101 +187,8 @@ func (ch *channel) end() {
 	ch.channels.remove(ch)
 }
 
-// channels holds the channels of a mount.
-type channels struct {
-	*core
-	locks           *fileLocks
-	notices         *lockNotices
-	writer          *valueWriter
-	backgroundOpens *backgroundOpens
-	freshness       *freshness
-
-	// work counts the channels' workers, and the ends that no request has caused. A reload waits for
-	// them, so it never has to hand over a request in progress.
-	work pause.Gate
-
-	mu     sync.Mutex
-	byFeed map[*feed.Feed]*channel
-}
-
-// find returns a feed's channel, or nil.
-func (t *channels) find(file *feed.Feed) *channel {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.byFeed[file]
-}
-
-// findOfSender returns the channel with that feed ID that belongs to a thread's process, or nil.
-func (t *channels) findOfSender(feedID uint64, thread uint32) *channel {
-	for _, ch := range t.all() {
-		if ch.feed.ID() == feedID && ch.process != 0 && ch.checkSender(thread) == 0 {
-			return ch
-		}
-	}
-	return nil
-}
-
-// add registers a channel, unless its feed has one already, and returns the feed's channel.
-func (t *channels) add(ch *channel) *channel {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if earlier := t.byFeed[ch.feed]; earlier != nil {
-		return earlier
-	}
-	if t.byFeed == nil {
-		t.byFeed = make(map[*feed.Feed]*channel)
-	}
-	t.byFeed[ch.feed] = ch
-	t.host.Memory().Add(ch.uid, channelBytes)
-	return ch
-}
-
-func (t *channels) remove(ch *channel) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.byFeed, ch.feed)
-	t.host.Memory().Add(ch.uid, -channelBytes)
-}
-
-func (t *channels) all() []*channel {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Collect(maps.Values(t.byFeed))
-}
-
-// watchAll starts to watch the owners of the channels that a reload has imported.
-func (t *channels) watchAll() {
-	for _, ch := range t.all() {
-		ch.startWatching()
-	}
-}
-
 func (ch *channel) startWatching() {
 	if ch.process != 0 {
 		go ch.watchOwner()
 	}
-}
-
-// awaitDelivery lets programs read their last answers, before the mount is closed.
-func (t *channels) awaitDelivery() {
-	ctx, cancel := context.WithTimeout(context.Background(), maxDeliveryTime)
-	defer cancel()
-	for _, ch := range t.all() {
-		ch.feed.AwaitDelivery(ctx)
-	}
-}
-
-// stop waits for the workers, and starts no more. The mount must serve no further requests.
-func (t *channels) stop() {
-	_ = t.work.Pause(context.Background()) // it fails only if the context ends
-}
-
-// pause waits for the workers, and holds back new ones until resume.
-func (t *channels) pause(ctx context.Context) error { return t.work.Pause(ctx) }
-
-func (t *channels) resume() { t.work.Resume() }
-
-// laneOf returns the lane of a user's channel, for an open that a reload has handed over.
-func (t *channels) laneOf(uid uint32, feedID uint64) *openLane {
-	return &t.find(t.findFeed(uid, feedID)).opens
 }

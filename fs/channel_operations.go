@@ -6,7 +6,6 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/feed"
-	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/requestline"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -46,46 +45,6 @@ func (ch *channel) run(c *lockd.Call, l *channelLock, r requestline.Request) {
 	}
 }
 
-// hasJoinedFeed is false for a moment after a handle has replaced its placeholder.
-func (ln *lockNotices) hasJoinedFeed(h *handle) bool {
-	h.noticesMu.Lock()
-	defer h.noticesMu.Unlock()
-	return h.notices != nil && h.notices.feedTopic != nil
-}
-
-// reportLossFirst makes the feed report a loss, if there is one, ahead of any later answer.
-func (ln *lockNotices) reportLossFirst(c *lockd.Call, h *handle) {
-	if !h.isLost(0) || !ln.hasJoinedFeed(h) {
-		return
-	}
-	ln.awaitLossReason(c, h)
-	h.noticesMu.Lock()
-	defer h.noticesMu.Unlock()
-	h.notices.feedTopic.NoteChange()
-}
-
-// awaitLossReason returns why a lock that is known to be lost was lost.
-func (ln *lockNotices) awaitLossReason(c *lockd.Call, h *handle) string {
-	if reason := ln.lossReason(h); reason != "" {
-		return reason
-	}
-	ln.host.AwaitNotices(c)
-	return ln.lossReason(h)
-}
-
-// sendsValueWithGrant reports whether the value can be read without a wait, as by getValue.
-func (ln *lockNotices) sendsValueWithGrant(h *handle, mode queue.Mode) bool {
-	if !h.isOfChannel() || !mode.Reads() || !h.permissions.Includes(permission.Read) {
-		return false
-	}
-	return !h.needsLinearizableRead() && ln.hostMounts.pendingOps.DoneOf(h.ino) == nil
-}
-
-// needsLinearizableRead is false for a lock that keeps writers out, whose value is the latest anyway.
-func (h *handle) needsLinearizableRead() bool {
-	return h.parts.options.Linearizable && !h.lock.Mode().Covers(queue.PR)
-}
-
 // getValue answers with the value, or only with its validity if the mode is NL.
 func (ch *channel) getValue(c *lockd.Call, h *handle, r requestline.Request) syscall.Errno {
 	isReadable := h.lock.Mode() != queue.NL
@@ -120,13 +79,6 @@ func (ch *channel) getValue(c *lockd.Call, h *handle, r requestline.Request) sys
 	}
 	ch.answerDone(r, !n.Invalid)
 	return 0
-}
-
-// awaitPendingMark waits for what closed locks have yet to do to a file; see awaitClosedLocks.
-func (m *core) awaitPendingMark(c *lockd.Call, ino uint64) {
-	if !m.isDir(ino) {
-		awaitMark(c, m.hostMounts.pendingOps.DoneOf(ino))
-	}
 }
 
 func (ch *channel) setValue(c *lockd.Call, l *channelLock, h *handle, r requestline.Request) (errno syscall.Errno) {

@@ -17,6 +17,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/sizes"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // core is what all components of a mount share. It does not lead back to the [FS]. Each of its
@@ -90,11 +92,54 @@ func newCore(o Options) *core {
 	return m
 }
 
-// originOf returns the lockd.Call.Origin for a request on a node. For a request through an alias, the
-// kernel emits inotify events only on the alias's inode. Without an origin, we emit them on the file.
-func (m *core) originOf(node uint64) any {
-	if nodeid.IsAlias(node) {
+// node returns the tree node with the given node ID, or nil if it has been deleted. The ID must not
+// be that of an alias or a control node.
+func (m *core) node(node uint64) *state.Node { return m.host.View().Node(nodeid.Resource(node)) }
+
+// inoOf returns the inode number of the resource behind a node ID. It also accepts the IDs of
+// aliases and .lock files.
+func (m *core) inoOf(node uint64) uint64 {
+	if a, ok := m.aliases.Get(node); ok {
+		node = a.node
+	}
+	return nodeid.Resource(node)
+}
+
+// fileOf returns the node ID of the file that represents a resource: the file itself, or a
+// directory's .lock file.
+func (m *core) fileOf(ino uint64) uint64 {
+	if m.isDir(ino) {
+		return ino | nodeid.LockFileBit
+	}
+	return ino
+}
+
+func (m *core) isDir(ino uint64) bool {
+	n := m.host.View().Node(ino)
+	return n != nil && n.Dir
+}
+
+// isLockName reports whether the given name is .lock and is reserved for locking the directory that
+// contains it. If the tree has a real file with that name, the file cannot be opened. It can still
+// be listed and removed, so that its directory can be removed too.
+func (m *core) isLockName(name string) bool {
+	return name == lockName && m.rules.hasLockFiles
+}
+
+func (m *core) findFeed(uid uint32, id uint64) *feed.Feed {
+	return m.feeds.Find(feed.Key{UID: uid, ID: id})
+}
+
+// descriptorsOf returns the open descriptors of a file on this mount, whether or not they hold a
+// lock. It returns nil if the file is on another file system.
+func (m *core) descriptorsOf(file process.File) (open []process.Descriptor) {
+	if file.Dev != m.dev {
 		return nil
 	}
-	return m
+	for _, h := range m.handles.ofResource(m.inoOf(file.Ino)) {
+		if h.lock.File == file { // skip handles opened through other aliases
+			open = append(open, process.Descriptor{Opener: h.lock.Opener, File: file, Opened: h.lock.Opened})
+		}
+	}
+	return open
 }

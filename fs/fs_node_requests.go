@@ -1,8 +1,11 @@
 package fs
 
 import (
+	"syscall"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -276,4 +279,31 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 		NameLen: uint32(limits.NameLen),
 	}
 	return fuse.OK
+}
+
+// open passes an OPEN to the component that makes such files.
+func (f *FS) open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if nodeid.IsControl(in.NodeId) {
+		return f.generated.openControlFile(cancel, in, out)
+	}
+	if !nodeid.IsAlias(in.NodeId) {
+		return f.opener.openPlain(cancel, in, out)
+	}
+
+	a, ok := f.aliases.Get(in.NodeId)
+	switch {
+	case !ok:
+		return fuse.Status(syscall.ESTALE)
+	case a.Kind == alias.Requests:
+		return f.channels.openRequests(in, a, out)
+	case a.Kind == alias.Member:
+		return f.generated.openMember(in, a, out)
+	case a.Kind != alias.Lock:
+		return f.generated.openAlias(cancel, in, a, out)
+	case a.Held && in.Flags&syscall.O_ACCMODE != syscall.O_WRONLY:
+		return fuse.EINVAL
+	case a.Background && a.Create:
+		return f.backgroundOpens.open(cancel, in, a, out)
+	}
+	return f.opener.openAlias(cancel, in, a, out)
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/fs/internal/follow"
-	"github.com/lockfs/lockfs/fs/internal/member"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
@@ -18,21 +17,6 @@ import (
 type generatedFile struct {
 	freshness *freshness
 	contents  virtualfile.File
-}
-
-// generatedFiles opens the files whose contents the daemon generates, and those of members.
-type generatedFiles struct {
-	*core
-	channels  *channels
-	control   *controldir.FS
-	finder    *lockFinder
-	freshness *freshness
-	inspector *lockInspector
-	locks     *fileLocks
-
-	noticeSource virtualfile.NoticeSource
-	members      member.Source
-	followers    follow.Source
 }
 
 func newGeneratedFile(fr *freshness, contents virtualfile.File) *generatedFile {

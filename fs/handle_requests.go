@@ -144,39 +144,9 @@ func (h *handle) noteIoctl(in *fuse.IoctlIn, payload []byte) {
 
 func (h *handle) handleForIoctl(*lockd.Call, uint32) (*handle, syscall.Errno) { return h, 0 }
 
-// release stops the background open of a placeholder first.
-func (h *handle) release(id uint64) {
-	if h.isPlaceholder() {
-		h.parts.backgroundOpens.withdraw(id)
-	}
-	h.parts.unreadFiles.remove(h)
-	h.close()
-	h.parts.fence.forget(h) // last, because close drops byte ranges that refer to the record
-}
-
-// closeAtUnmount closes a handle that its program did not close. Uncommitted writes may be incomplete,
-// so they are discarded and the file keeps its old value. The descriptor stays in the fence table,
-// because its holder may still be running.
-func (h *handle) closeAtUnmount() {
-	p := h.parts
-	p.host.RevokeUnclosed(&h.lock, h.ino, p.rangeOwners.ownersWith(h))
-	p.writer.abandonWrites(h)
-	p.unreadFiles.remove(h)
-	h.close()
-}
-
 func (h *handle) fixedBytes() int {
 	if h.isOfChannel() {
 		return fileBytes + channelLockBytes
 	}
 	return fileBytes
-}
-
-// noteSessionLoss invalidates the file's pages. It also wakes programs that are in poll(2), so that they
-// notice the loss of their byte-range locks.
-func (h *handle) noteSessionLoss() {
-	if !h.isOfChannel() {
-		h.parts.invalidations.Inode(0, h.nodeID(), 0, 0)
-		h.parts.notices.wakePollers(h)
-	}
 }

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/lockfs/lockfs/lockd/memory"
-	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // handleTable assigns IDs to open files. IDs are never reused, so looking up the ID of a closed
@@ -240,18 +239,4 @@ func (t *handleTable) slot(id uint64) *handleSlot {
 		return nil
 	}
 	return s
-}
-
-// descriptorsOf returns the open descriptors of a file on this mount, whether or not they hold a
-// lock. It returns nil if the file is on another file system.
-func (m *core) descriptorsOf(file process.File) (open []process.Descriptor) {
-	if file.Dev != m.dev {
-		return nil
-	}
-	for _, h := range m.handles.ofResource(m.inoOf(file.Ino)) {
-		if h.lock.File == file { // skip handles opened through other aliases
-			open = append(open, process.Descriptor{Opener: h.lock.Opener, File: file, Opened: h.lock.Opened})
-		}
-	}
-	return open
 }

@@ -155,26 +155,6 @@ func (mp *mappings) pageHolder(h *handle) *handle {
 	return h
 }
 
-// readPages handles a READ that fills the page cache of a file that might have a writable mapping.
-// Unlike an ordinary read, it records the pages, so that they can be written back later.
-func (vr *valueReader) readPages(h *handle, buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
-	n, hasStores := vr.mappings.readMappedWrites(vr.mappings.pageHolder(h), buf, in.Offset)
-	st := fuse.OK
-	if !hasStores {
-		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a read-only descriptor may be in sendfile(2)
-			h.mu.Lock()
-			h.endVersion()
-			vr.sizes.pin(h)
-			h.mu.Unlock()
-		}
-		n, st = vr.readValue(h, buf, in)
-	}
-	if st == fuse.OK {
-		vr.mappings.notePageRead(h, in, buf[:n])
-	}
-	return n, st
-}
-
 // readMappedWrites reads from the write buffer, provided that the buffer contains changes made
 // through a memory mapping. If there are no such changes, it reads nothing and returns false.
 func (mp *mappings) readMappedWrites(h *handle, buf []byte, off uint64) (n int, ok bool) {

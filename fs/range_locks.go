@@ -146,38 +146,6 @@ func (rl *rangeLocks) unlockRange(c *lockd.Call, h *handle, r lockd.Range) fuse.
 	return fuse.OK
 }
 
-// checkRanges checks that byte-range locks are still held. It covers those that were taken through
-// the handle, and those that the given lock owner (0 if unknown) has on the same file. It returns
-// lockd.ErrLost if any are lost. Otherwise it returns the session that holds them, or 0 if there
-// are no such locks.
-func (ro *rangeOwners) checkRanges(h *handle, owner uint64) (session uint64, err error) {
-	if !ro.HasAny() {
-		return 0, nil
-	}
-	for _, owner := range ro.ownersWith(h, owner) {
-		s := ro.Session(byterange.Owner{Ino: h.ino, ID: owner})
-		if s == 0 {
-			continue
-		}
-		if err := ro.host.CheckSession(s); err != nil {
-			return s, err
-		}
-		session = s
-	}
-	return session, nil
-}
-
-// ownersWith returns the given lock owners, followed by those that have taken byte-range locks
-// through the handle.
-func (ro *rangeOwners) ownersWith(h *handle, owners ...uint64) []uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.work != nil {
-		owners = append(owners, h.work.rangeOwners...)
-	}
-	return owners
-}
-
 // testRange handles F_GETLK. It reports the holder's PID if the holder is on this host, and 0
 // otherwise (`lockfs why` shows remote holders). The read is linearizable, because the caller may
 // have learned of a lock or its release from another host.
@@ -205,35 +173,32 @@ func (rl *rangeLocks) testRange(h *handle, cancel <-chan struct{}, in *fuse.LkIn
 	return fuse.OK
 }
 
-// dropOwner handles a FLUSH by releasing the byte-range locks of the closing process, as POSIX
-// requires on every close. It waits until the release is committed, because programs on any host
-// may request the lock as soon as they learn of the close. It does not wait if the process is being
-// killed, because without a quorum the process would appear to hang. Open file description (OFD)
-// locks are unaffected, because their owner never appears in a FLUSH.
-func (ro *rangeOwners) dropOwner(c *lockd.Call, h *handle, owner uint64) {
-	ro.removeFromHandle(h, owner)
-	if ro.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && ro.host.DropRanges(h.ino, owner) && !process.IsDyingOfSignal(c.PID) {
-		_, _ = ro.host.Barrier(c) // without a quorum, the locks are released later
+// runUnlessRangesLost runs a callback that requests a byte-range lock for the process p. It returns
+// lockd.ErrLost if p or its parent has lost its byte-range locks on the file. A loss during the
+// wait counts too.
+//
+// The parent is included because some programs, such as CTDB's helper, verify their lock by having
+// a child lock another byte. They notice the loss only if the child's request fails.
+func (rl *rangeLocks) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
+	rl.requests.Add(unique, p)
+	err := lockd.ErrLost
+	if !rl.rangeOwners.hasLostRanges(p) {
+		err = request()
 	}
+	if isEnded := !rl.requests.Remove(unique); isEnded && err != nil {
+		return lockd.ErrLost
+	}
+	return err
 }
 
-// dropAll releases the byte-range locks that remain when a handle is closed. These are the OFD locks,
-// which belong to the handle rather than to a process.
-func (ro *rangeOwners) dropAll(h *handle) {
-	var owners []uint64
-	h.mu.Lock()
-	if h.work != nil {
-		owners, h.work.rangeOwners = h.work.rangeOwners, nil
+// cancelLostRangeRequests interrupts the waiting requests of processes whose byte-range locks were
+// lost with the session. Some programs verify their lock by periodically locking another byte.
+// During a partition, that request waits for the log, so it must be interrupted for the program to
+// notice the loss.
+func (rl *rangeLocks) cancelLostRangeRequests() {
+	for unique, p := range rl.requests.All() {
+		if rl.rangeOwners.hasLostRanges(p) && rl.requests.Remove(unique) {
+			rl.kernel.Interrupt(unique)
+		}
 	}
-	h.mu.Unlock()
-
-	for _, owner := range owners {
-		ro.Remove(byterange.Owner{Ino: h.ino, ID: owner})
-		ro.host.DropRanges(h.ino, owner)
-	}
-}
-
-// hasRanges reports whether a lock owner has been granted a byte range of the handle's file.
-func (ro *rangeOwners) hasRanges(h *handle, owner uint64) bool {
-	return ro.Session(byterange.Owner{Ino: h.ino, ID: owner}) != 0
 }

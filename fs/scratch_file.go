@@ -10,7 +10,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
-	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -238,26 +237,6 @@ func (s *scratchFile) enter(c *lockd.Call, wait bool) error {
 	h.setOwnMode(true)
 	s.files.writer.clearInvalidMark(c, h)
 	return nil
-}
-
-// clearInvalidMark commits the value again, unless writes were discarded. If that fails, the value
-// stays invalid, which is safe.
-func (vw *valueWriter) clearInvalidMark(c *lockd.Call, h *handle) {
-	vw.lockAfterCommit(c, h)
-	done := vw.startCommit(h)
-	defer done()
-	defer h.mu.Unlock()
-	if h.writes().writeBufferState() != writebuffer.None {
-		return
-	}
-	_ = vw.proposeCommit(c, h, func(current writebuffer.Version) *statepb.Commit {
-		n := h.currentNode()
-		if n == nil {
-			return nil
-		}
-		whole := &statepb.Commit_Whole{Whole: current.Value}
-		return &statepb.Commit{Ino: h.ino, BaseGeneration: current.Generation, Mtime: &n.Mtime, Change: whole}
-	})
 }
 
 // noteClose takes back a lock that is lent, so that the close counts like that of any holder. If the

@@ -177,3 +177,16 @@ func (sc *staleCalls) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, cu
 func (sc *staleCalls) exportTo(h *Handover) { h.StaleCalls = sc.Export() }
 
 func (sc *staleCalls) importFrom(h *Handover) { sc.Import(sc.host, h.StaleCalls) }
+
+// errnoForExistingName returns the error for an attempt to create a name that exists. The first
+// attempt gets ESTALE, because an open(2) without O_EXCL must not fail with EEXIST. The kernel then
+// repeats the lookup, and normally finds the file. If the retry tries to create the name again, it
+// gets EEXIST. See makeNode.
+func (sc *staleCalls) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
+	if call, repeated := sc.Get(h.Pid); repeated && call.FoundNoName() {
+		sc.RemoveAndRelease(h.Pid)
+		return syscall.EEXIST
+	}
+	sc.Add(h.Pid)
+	return syscall.ESTALE
+}
