@@ -201,9 +201,9 @@ func (ac *accessChecker) checkXattrChange(h *fuse.InHeader) fuse.Status {
 	return ac.checkPermission(h, h.NodeId, permWrite)
 }
 
-// checkLookup checks search permission only in .lockfs and below, where names are never cached and so
-// every access causes a LOOKUP. Elsewhere the check would be ineffective, because a name that one user
-// has looked up is cached for all users.
+// checkLookup checks search permission only in .lockfs and below, where names are never cached and
+// so every access causes a LOOKUP. Elsewhere the check would be ineffective, because a name that
+// one user has looked up is cached for all users.
 func (ac *accessChecker) checkLookup(h *fuse.InHeader) fuse.Status {
 	if !nodeid.IsControl(h.NodeId) {
 		return fuse.OK
@@ -211,8 +211,8 @@ func (ac *accessChecker) checkLookup(h *fuse.InHeader) fuse.Status {
 	return ac.checkPermission(h, h.NodeId, permExecute)
 }
 
-// checkNewFile is like checkNames, for a MKNOD. It also clears the set-group-ID bit in the request if
-// the file gets a group that the user is not in.
+// checkNewFile is like checkNames, for a MKNOD. It also clears the set-group-ID bit in the request
+// if the file gets a group that the user is not in.
 func (ac *accessChecker) checkNewFile(in *fuse.MknodIn) fuse.Status {
 	if st := ac.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK || !ac.options.Restrictions.isSquashed(in.Uid) {
 		return st

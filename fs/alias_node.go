@@ -19,7 +19,7 @@ type aliasNode struct {
 	// is the directory's .lock file. With the create option, each LOOKUP and OPEN updates this
 	// field, and 0 means that the file did not exist.
 	node   uint64
-	target aliasTarget // set only with Create, and for the nodes in channel_nodes.go
+	target aliasTarget // set only with Create, and if isForRequests
 }
 
 // An aliasTarget identifies a file by directory and name, because the file may not exist yet. It is

@@ -34,8 +34,9 @@ func (at *attributes) checkAttributeQuery(h *fuse.InHeader) fuse.Status {
 }
 
 // Some programs verify their lock without using the locked descriptor: ActiveMQ compares the file's
-// mtime, and a child of CTDB's helper locks another byte. This file makes such checks fail once the
-// lock is lost. Other processes that use the same file get no error and keep waiting.
+// mtime, and a child of CTDB's helper locks another byte. checkStat and runUnlessRangesLost make
+// such checks fail once the lock is lost. Other processes that use the same file get no error and
+// keep waiting.
 
 // checkStat makes a GETATTR fail with EIO if the calling process has lost a lock on the file and
 // the host has no lease. Some programs verify their lock by checking that the file's mtime is

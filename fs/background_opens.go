@@ -19,25 +19,17 @@ const (
 	laneMemoryRatio = 8
 )
 
-// An openLane limits how many of a channel's opens have a goroutine, because one write can bring
-// thousands. They get one in the order of their arrival. backgroundOpens.mu guards it.
-type openLane struct {
-	width   int           // the number of opens that have a goroutine, unless those are paused
-	queue   list.List     // of *backgroundOpen
-	movedAt time.Duration // when the latest open got its goroutine
-}
-
 // backgroundOpens holds a mount's background opens until they have requested their locks. Those
 // for the same name take turns, so that they join the lock's queue in the order of their OPENs.
 type backgroundOpens struct {
 	*core
-	opener      *fileOpener
-	writer      *valueWriter
 	creator     *fileCreator
 	emptyFiles  *emptyFiles
 	ephemeral   *ephemeralFiles
 	handleParts *handleParts
 	notices     *lockNotices
+	opener      *fileOpener
+	writer      *valueWriter
 
 	mu         sync.Mutex
 	byFileID   map[uint64]*backgroundOpen
@@ -45,6 +37,14 @@ type backgroundOpens struct {
 	userCounts map[uint32]int
 	isPaused   bool
 	running    sync.WaitGroup
+}
+
+// An openLane limits how many of a channel's opens have a goroutine, because one write can bring
+// thousands. They get one in the order of their arrival. backgroundOpens.mu guards it.
+type openLane struct {
+	width   int           // the number of opens that have a goroutine, unless those are paused
+	queue   list.List     // of *backgroundOpen
+	movedAt time.Duration // when the latest open got its goroutine
 }
 
 // add registers an open, and starts it unless a reload is in progress.
@@ -234,7 +234,7 @@ func (s *backgroundOpens) discard() {
 }
 
 // exportTo adds the paused opens to a handover that already has their placeholders. Each
-// placeholder also gets an ESTALE and its notice, because importBackgroundOpen always removes one
+// placeholder also gets an ESTALE and its notice, because importOpen always removes one
 // notice.
 func (s *backgroundOpens) exportTo(h *Handover) {
 	s.mu.Lock()
@@ -252,7 +252,8 @@ func (s *backgroundOpens) exportTo(h *Handover) {
 	}
 }
 
-// importFrom restores the opens, paused, once their placeholders, aliases and channels have been imported.
+// importFrom restores the opens, paused, once their placeholders, aliases and channels have been
+// imported.
 func (s *backgroundOpens) importFrom(h *Handover, laneOf laneFinder) {
 	s.pause()
 	for _, x := range h.BackgroundOpens {

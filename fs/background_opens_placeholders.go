@@ -36,7 +36,7 @@ func (s *backgroundOpens) open(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 	return fuse.Status(errno)
 }
 
-// openForChannel is like openInBackground, for a channel's request. c describes the channel's process.
+// openForChannel is like open, for a channel's request. c describes the channel's process.
 // It returns the ID of the handle.
 func (s *backgroundOpens) openForChannel(c *lockd.Call, a aliasNode, flags uint32, lane *openLane) (fileID uint64, _ syscall.Errno) {
 	b := &backgroundOpen{opens: s, alias: a, process: c.PID, lane: lane}
@@ -54,8 +54,8 @@ func (s *backgroundOpens) newPlaceholder(in *fuse.OpenIn) *handle {
 	return h
 }
 
-// removeHandle takes a handle out of the handle table, and stops its background open, if any. It returns
-// nil if the ID is unknown.
+// removeHandle takes a handle out of the handle table, and stops its background open, if any. It
+// returns nil if the ID is unknown.
 func (s *backgroundOpens) removeHandle(id uint64) *handle {
 	h, ok := s.handles.remove(id).(*handle)
 	if ok && h.isPlaceholder() {

@@ -20,7 +20,7 @@ import (
 // background option. Listings, fences, drains and reloads therefore treat it like any other. The
 // kernel knows nothing of it, so the channel has to do what the kernel does for a descriptor:
 //
-//	resolve the path, and check the mount   channel_nodes.go, channel_dirs.go
+//	resolve the path, and check the mount   channels.go, channel_dirs.go
 //	keep the calls on one lock in order     channel_locks.go
 //	close it when its process is gone       this file
 

@@ -21,11 +21,11 @@ import (
 // channels holds the channels of a mount.
 type channels struct {
 	*core
+	backgroundOpens *backgroundOpens
+	freshness       *freshness
 	locks           *fileLocks
 	notices         *lockNotices
 	writer          *valueWriter
-	backgroundOpens *backgroundOpens
-	freshness       *freshness
 
 	// work counts the channels' workers, and the ends that no request has caused. A reload waits for
 	// them, so it never has to hand over a request in progress.

@@ -26,7 +26,7 @@ func (t *channels) exportFeed(file *feed.Feed) *FeedHandover {
 	return x
 }
 
-// importRequestFile returns a descriptor that importChannels has yet to link to its channel.
+// importRequestFile returns a descriptor that importFrom has yet to link to its channel.
 func (t *channels) importRequestFile(x *RequestsHandover, uid uint32) *requestFile {
 	r := t.newRequestFile(nil, uid)
 	r.lines = x.Lines
@@ -73,7 +73,7 @@ func (t *channels) importChannel(file *feed.Feed, x FileHandover) {
 	}
 }
 
-// importFeed returns a feed whose answers and channel importChannels has yet to restore.
+// importFeed returns a feed whose answers and channel importFrom has yet to restore.
 func (t *channels) importFeed(x *FeedHandover, uid uint32) *feedFile {
 	file, _ := t.feeds.Open(feed.Key{UID: uid, ID: x.ID}) // the previous daemon had each key only once
 	return &feedFile{t, file}

@@ -46,8 +46,8 @@ type core struct {
 	// stagedCount is the number of temporary node IDs so far; see stagedBit.
 	stagedCount atomic.Uint64
 
-	// These are the ways to tell the kernel something. They are set by the Mount function. Before it
-	// runs, kernel is a nullKernel and the invalidation queue is closed.
+	// These are the ways to tell the kernel something. They are set by the Mount function. Before
+	// it runs, kernel is a nullKernel and the invalidation queue is closed.
 	kernel        kernel
 	dev           uint64 // st_dev of the mount
 	kernelCache   *kernelcache.Tracker

@@ -39,8 +39,8 @@ func (m *core) importKernelState(h *Handover) {
 	m.stagedCount.Store(h.LastStaged)
 }
 
-// importPendingUpdates restores what the kernel has yet to be told. It must follow the import of the
-// open files.
+// importPendingUpdates restores what the kernel has yet to be told. It must follow the import of
+// the open files.
 func (m *core) importPendingUpdates(h *Handover) {
 	for _, node := range h.StaleSizes {
 		m.staleSizes.Add(node, func() bool { return m.openNodes.IsOpen(m.inoOf(node)) })

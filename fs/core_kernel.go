@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// This file connects the file system to its kernelcache.Tracker.
+// This file has the core's ways to tell the kernel something.
 
 // trackedMount implements kernelcache.Mount.
 type trackedMount struct{ mount *core }
@@ -34,7 +34,7 @@ func (m *core) setOutputs(invalidations *invalidation.Queue, emitter *inotify.Em
 
 // Programs that watch files on this mount with inotify(7) also get events for changes made
 // elsewhere. Package inotify emits them by making system calls on the mount. Package kernelcache
-// reports the changes to its Emitter, and daemon_requests.go handles the resulting requests.
+// reports the changes to its Emitter, and ownCalls handles the resulting requests.
 
 // newEmitter creates the mount's inotify emitter. On failure, it logs a warning and returns nil.
 func (m *core) newEmitter(mount *fusemount.Mount, l *conn.Loop) *inotify.Emitter {

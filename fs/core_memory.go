@@ -37,8 +37,9 @@ func (m *core) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.S
 	return fuse.OK
 }
 
-// addUnflushedFile is like addFile, for a file that has no POSIX locks and no buffered writes, and so
-// needs no FLUSH. Without one, a process that only follows events can exit while the daemon is frozen.
+// addUnflushedFile is like addFile, for a file that has no POSIX locks and no buffered writes, and
+// so needs no FLUSH. Without one, a process that only follows events can exit while the daemon is
+// frozen.
 func (m *core) addUnflushedFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH
 	return m.addFile(in, file, out)

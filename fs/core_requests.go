@@ -18,8 +18,9 @@ func (m *core) call(h *fuse.InHeader, cancel <-chan struct{}) *lockd.Call {
 	return c
 }
 
-// originOf returns the lockd.Call.Origin for a request on a node. For a request through an alias, the
-// kernel emits inotify events only on the alias's inode. Without an origin, we emit them on the file.
+// originOf returns the lockd.Call.Origin for a request on a node. For a request through an alias,
+// the kernel emits inotify events only on the alias's inode. Without an origin, we emit them on the
+// file.
 func (m *core) originOf(node uint64) any {
 	if nodeid.IsAlias(node) {
 		return nil

@@ -13,9 +13,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// defaultFence tells the host's default fence what programs do with their descriptors, which decides
-// whether a holder is terminated when it loses its lock. The record of that is in each handle's lock;
-// see package fencetable.
+// defaultFence tells the host's default fence what programs do with their descriptors, which
+// decides whether a holder is terminated when it loses its lock. The record of that is in each
+// handle's lock; see package fencetable.
 type defaultFence struct {
 	*core
 	emptyFiles   *emptyFiles
@@ -30,8 +30,8 @@ func (df *defaultFence) isGuarded(h *handle) bool {
 }
 
 // guard adds a descriptor to the fence table before any process has it. It skips background opens,
-// whose programs must watch the descriptor to learn of the grant. If it returns an error, the OPEN must
-// fail.
+// whose programs must watch the descriptor to learn of the grant. If it returns an error, the OPEN
+// must fail.
 func (df *defaultFence) guard(h *handle, in *fuse.OpenIn) error {
 	if !df.host.HasDefaultFence() || h.isPlaceholder() {
 		return nil
@@ -133,7 +133,8 @@ func (df *defaultFence) noteWrite(h *handle) {
 	}
 }
 
-// followLockCall runs the request of a flock(2) or fcntl(2), and records what it means for the fence.
+// followLockCall runs the request of a flock(2) or fcntl(2), and records what it means for the
+// fence.
 func (df *defaultFence) followLockCall(h *handle, in *fuse.LkIn, request func() fuse.Status) fuse.Status {
 	if !df.isGuarded(h) {
 		return request()
@@ -215,8 +216,8 @@ func (df *defaultFence) hasExclusiveRange(h *handle) bool {
 	return h.lock.HasUse(fencetable.Plain) && df.host.HasExclusiveRange(h.ino, df.rangeOwners.ownersWith(h))
 }
 
-// noteIoctl counts a program that uses the ioctls as a listener. The packages and libdlm start to poll
-// only when their caller asks about a loss.
+// noteIoctl counts a program that uses the ioctls as a listener. The packages and libdlm start to
+// poll only when their caller asks about a loss.
 func (df *defaultFence) noteIoctl(h *handle, in *fuse.IoctlIn, payload []byte) {
 	if !df.isGuarded(h) {
 		return

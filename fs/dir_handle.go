@@ -24,11 +24,11 @@ type dirHandle struct {
 	ino      uint64
 	opener   uint32        // thread ID
 	openedAt time.Duration // on the host's clock
-	// blocksFlock means that FS.flockBlocker counts this open; see flock_directory.go.
+	// blocksFlock means that core.flockBlocker counts this open; see directories_flock.go.
 	blocksFlock bool
 
 	mu     sync.Mutex
-	lockID uint64 // ID of the handle for the directory's lock, or 0; see ioctl_directory.go
+	lockID uint64 // ID of the handle for the directory's lock, or 0; see ensureLockHandle
 
 	view       *state.View
 	nextOffset uint64 // the offset of the entry that follows the last name listed
@@ -52,8 +52,8 @@ const firstEntry = 2
 // addEntry adds an entry to a reply. It returns false if the reply is full.
 type addEntry func(fuse.DirEntry) bool
 
-// readDir fails if the host has no lease. OPENDIR must not, because a directory's descriptor can also
-// request its lock.
+// readDir fails if the host has no lease. OPENDIR must not, because a directory's descriptor can
+// also request its lock.
 func (d *dirHandle) readDir(in *fuse.ReadIn, add addEntry) fuse.Status {
 	if err := d.dirs.host.CheckView(); err != nil {
 		return status(err, treeCall)

@@ -109,9 +109,6 @@ func (ds *directories) importDir(x *DirHandover, uid uint32) *dirHandle {
 	return d
 }
 
-// This file copies the entries of a listing that is being read slowly, so that it does not keep an
-// entire old state in memory.
-
 // listingCopies limits the work that a mount spends on copying directory listings. A listing reads
 // from a state.View, which keeps that whole state in memory, so a slow listing switches to a copy
 // of its entries.

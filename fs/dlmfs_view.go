@@ -10,10 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file handles name operations in the dlmfs view, where each host has its own set of names.
-// See dlmfs.Names.
-
-// dlmfsView says which names a mount with the dlmfs view shows.
+// dlmfsView says which names a mount shows in the dlmfs view, where each host has its own set of
+// names. See dlmfs.Names.
 type dlmfsView struct {
 	*core
 }

@@ -202,8 +202,8 @@ func (e *emptyFiles) noteEmptyClose(h *handle, updatesTime bool) {
 	}
 }
 
-// dropTruncationTime keeps the time of an earlier truncation from becoming the file's mtime. It calls
-// park before it blocks.
+// dropTruncationTime keeps the time of an earlier truncation from becoming the file's mtime. It
+// calls park before it blocks.
 func (e *emptyFiles) dropTruncationTime(ino uint64, park func()) {
 	e.takeTruncation(ino)
 	if m := e.findMarker(ino); m != nil {

@@ -19,7 +19,8 @@ import (
 // alias option, the release waits up to 10 ms for the host's next entry; see
 // lockd/proposer_lazy_releases.go.
 
-// ephemeralFiles makes requests wait for the deletion of such files, or keeps it from coming too soon.
+// ephemeralFiles makes requests wait for the deletion of ephemeral files, and keeps it from coming
+// too soon.
 type ephemeralFiles struct {
 	*core
 }
@@ -162,8 +163,8 @@ func (ef *ephemeralFiles) hasSecondLock(v *state.View, ino uint64) bool {
 	return heldLocks > 1
 }
 
-// releaseAndDelete releases a handle's lock, which can delete an ephemeral file. In that case, later
-// requests for the file wait until the release has been applied.
+// releaseAndDelete releases a handle's lock, which can delete an ephemeral file. In that case,
+// later requests for the file wait until the release has been applied.
 func (ef *ephemeralFiles) releaseAndDelete(h *handle) {
 	v := ef.host.View()
 	n := v.Node(h.ino)

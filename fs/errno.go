@@ -28,8 +28,8 @@ const (
 )
 
 // errnos maps errors from the lower layers to an errno for each callKind. The first row that
-// matches according to errors.Is wins. The only other mappings are busyErrno (mount_views.go) and
-// commitErrno (commit.go).
+// matches according to errors.Is wins. The only other mappings are mountViewRules.busyErrno and
+// commitErrno.
 var errnos = []struct {
 	err   error
 	errno [callKindCount]syscall.Errno

@@ -12,8 +12,8 @@ type feedFile struct {
 	feed     *feed.Feed
 }
 
-// read reports outcomes. A new holder must not find stale data in the kernel's caches, so a grant waits
-// for them. Other replies don't, because that can take seconds in a partition.
+// read reports outcomes. A new holder must not find stale data in the kernel's caches, so a grant
+// waits for them. Other replies don't, because that can take seconds in a partition.
 func (ff *feedFile) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status) {
 	if isPageRead(in) { // see generatedFile.read
 		return 0, fuse.EINVAL

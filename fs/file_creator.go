@@ -26,7 +26,7 @@ import (
 // permissions of a different file, or of a placeholder, so OPEN does not rely on that check. After
 // a successful OPEN, the alias's inode refers to the file that was locked.
 
-// fileCreator finds or creates the file of such an alias.
+// fileCreator finds or creates the file of an alias with the create option.
 type fileCreator struct {
 	*core
 	dlmfs      *dlmfsView

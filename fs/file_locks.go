@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// fileLocks requests, converts and releases the lock of a handle. Byte ranges are left to rangeLocks.
+// fileLocks requests, converts and releases the lock of a handle. Byte ranges are left to
+// rangeLocks.
 type fileLocks struct {
 	*core
 	ephemeral *ephemeralFiles
@@ -293,7 +294,7 @@ func (fl *fileLocks) changeByAlias(c *lockd.Call, h *handle, a aliasNode) syscal
 	return 0
 }
 
-// startFeedConversion is the counterpart of ioctlConvert. The caller must hold h.lockTurnstile.
+// startFeedConversion is like ioctlConvert, for an alias. The caller must hold h.lockTurnstile.
 func (fl *fileLocks) startFeedConversion(c *lockd.Call, h *handle, a aliasNode) syscall.Errno {
 	previous := fl.notices.latestFeedConversion(h)
 	if previous.isWaiting && !h.isLost(0) {

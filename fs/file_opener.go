@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// fileOpener makes the handle for an OPEN, and takes the lock that its access mode or alias implies.
+// fileOpener makes the handle for an OPEN, and takes the lock that its access mode or alias
+// implies.
 type fileOpener struct {
 	*core
 	creator      *fileCreator

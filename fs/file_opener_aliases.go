@@ -132,7 +132,7 @@ func (fo *fileOpener) borrowOwnLock(c *lockd.Call, h *handle, o openRequest, try
 	return 0
 }
 
-// requestWithoutWaiting is the counterpart of handle.open.
+// requestWithoutWaiting is like open, for a background open.
 func (fo *fileOpener) requestWithoutWaiting(c *lockd.Call, h *handle, o openRequest, isTryLock bool) error {
 	isBusy := fo.hostMounts.pendingOps.DoneOf(h.ino) != nil
 	n := h.currentNode()

@@ -13,8 +13,8 @@ import (
 
 // Read handles read(2), and the kernel's own reads into the page cache.
 //
-// Such a page read has no lock owner. It must not wait for invalidations, because they may be waiting
-// for that very page.
+// Such a page read has no lock owner. It must not wait for invalidations, because they may be
+// waiting for that very page.
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	file, ok := f.handles.get(in.Fh).(readableFile)
 	if !ok {

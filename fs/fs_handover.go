@@ -20,8 +20,8 @@ func (f *FS) exportState(h *Handover) {
 	f.backgroundOpens.exportTo(h)
 }
 
-// importState lets each component take its state from a handover. The open files come after what they
-// refer to, and before the links between them.
+// importState lets each component take its state from a handover. The open files come after what
+// they refer to, and before the links between them.
 func (f *FS) importState(h *Handover) {
 	f.hostMounts.previousView = f.host.View()
 	f.importKernelState(h)

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// This file handles the requests that name a node. Each handler checks the mount's restrictions, sets
-// aside the daemon's own calls, and calls the component that the request concerns.
+// This file handles the requests that name a node. Each handler checks the mount's restrictions,
+// sets aside the daemon's own calls, and calls the component that the request concerns.
 
 // Lookup resolves a name in a directory.
 func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
@@ -127,7 +127,8 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	return fuse.OK
 }
 
-// OpenDir opens a directory. The daemon's own threads get no handle, and leave the cached listing alone.
+// OpenDir opens a directory. The daemon's own threads get no handle, and leave the cached listing
+// alone.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if st := f.access.checkPermission(&in.InHeader, in.NodeId, permRead); st != fuse.OK {
 		return st

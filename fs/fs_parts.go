@@ -1,5 +1,5 @@
-// This file wires up the components of a mount. Each one embeds the shared core, and has pointers to
-// the other components that it calls.
+// This file wires up the components of a mount. Each one embeds the shared core, and has pointers
+// to the other components that it calls.
 
 package fs
 
@@ -17,18 +17,33 @@ import (
 // connectParts initializes the components of a new mount and links them to each other.
 func (f *FS) connectParts() {
 	f.control = f.newControlDir()
+	f.connectBasics()
+	f.connectSpecialFiles()
+	f.connectValues()
+	f.connectLocks()
+	f.connectNames()
+	f.connectOpeners()
+}
+
+func (f *FS) connectBasics() {
 	f.freshness = freshness{core: f.core}
 	f.inspector = lockInspector{core: f.core, control: f.control}
 	f.finder = lockFinder{core: f.core}
+	f.notices = lockNotices{core: f.core}
+	f.rangeOwners = rangeOwners{core: f.core}
+	f.sizes = kernelSizes{core: f.core}
 	f.dlmfs = dlmfsView{core: f.core}
+}
+
+func (f *FS) connectSpecialFiles() {
 	f.unlinked = unlinkedFiles{core: f.core}
 	f.ephemeral = ephemeralFiles{core: f.core}
 	f.staleCalls = staleCalls{core: f.core, ephemeral: &f.ephemeral}
 	f.emptyFiles = emptyFiles{core: f.core, unlinked: &f.unlinked}
-	f.sizes = kernelSizes{core: f.core}
 	f.unreadFiles = unreadFiles{core: f.core, sizes: &f.sizes}
-	f.rangeOwners = rangeOwners{core: f.core}
-	f.notices = lockNotices{core: f.core}
+}
+
+func (f *FS) connectValues() {
 	f.writer = valueWriter{
 		core:        f.core,
 		emptyFiles:  &f.emptyFiles,
@@ -37,6 +52,7 @@ func (f *FS) connectParts() {
 		sizes:       &f.sizes,
 		unlinked:    &f.unlinked,
 	}
+
 	f.mappings = mappings{
 		core:        f.core,
 		rangeOwners: &f.rangeOwners,
@@ -44,6 +60,7 @@ func (f *FS) connectParts() {
 		pages:       pages.Table{Memory: f.host.Memory(), Count: &f.hostMounts.mappedCount, KeepsCopies: f.rules.isWriteThrough},
 		warnings:    rate.Sometimes{Interval: time.Minute},
 	}
+
 	f.reader = valueReader{
 		core:        f.core,
 		finder:      &f.finder,
@@ -53,7 +70,11 @@ func (f *FS) connectParts() {
 		staleCalls:  &f.staleCalls,
 		unreadFiles: &f.unreadFiles,
 	}
+}
+
+func (f *FS) connectLocks() {
 	f.nameRules = nameRules{core: f.core, creators: &f.scratchFiles, inspector: &f.inspector}
+
 	f.locks = fileLocks{
 		core:      f.core,
 		ephemeral: &f.ephemeral,
@@ -64,12 +85,7 @@ func (f *FS) connectParts() {
 		unlinked:  &f.unlinked,
 		writer:    &f.writer,
 	}
-	f.scratchFiles = scratchFiles{
-		core:     f.core,
-		locks:    &f.locks,
-		mappings: &f.mappings,
-		writer:   &f.writer,
-	}
+
 	f.rangeLocks = rangeLocks{
 		core:        f.core,
 		ephemeral:   &f.ephemeral,
@@ -80,7 +96,16 @@ func (f *FS) connectParts() {
 		reader:      &f.reader,
 		unlinked:    &f.unlinked,
 	}
+
+	f.scratchFiles = scratchFiles{
+		core:     f.core,
+		locks:    &f.locks,
+		mappings: &f.mappings,
+		writer:   &f.writer,
+	}
+
 	f.updater = valueUpdater{core: f.core, nameRules: &f.nameRules, writer: &f.writer}
+
 	f.fence = defaultFence{
 		core:         f.core,
 		emptyFiles:   &f.emptyFiles,
@@ -88,6 +113,21 @@ func (f *FS) connectParts() {
 		rangeOwners:  &f.rangeOwners,
 		scratchFiles: &f.scratchFiles,
 	}
+
+	f.ioctls = ioctls{
+		core:         f.core,
+		freshness:    &f.freshness,
+		inspector:    &f.inspector,
+		locks:        &f.locks,
+		notices:      &f.notices,
+		reader:       &f.reader,
+		scratchFiles: &f.scratchFiles,
+		updater:      &f.updater,
+		writer:       &f.writer,
+	}
+}
+
+func (f *FS) connectNames() {
 	f.attributes = attributes{
 		core:        f.core,
 		control:     f.control,
@@ -100,6 +140,7 @@ func (f *FS) connectParts() {
 		unreadFiles: &f.unreadFiles,
 		writer:      &f.writer,
 	}
+
 	f.xattrs = xattrs{
 		core:       f.core,
 		freshness:  &f.freshness,
@@ -107,6 +148,7 @@ func (f *FS) connectParts() {
 		staleCalls: &f.staleCalls,
 		unlinked:   &f.unlinked,
 	}
+
 	f.creator = fileCreator{
 		core:       f.core,
 		dlmfs:      &f.dlmfs,
@@ -114,6 +156,7 @@ func (f *FS) connectParts() {
 		ephemeral:  &f.ephemeral,
 		nameRules:  &f.nameRules,
 	}
+
 	f.resolver = nameResolver{
 		core:       f.core,
 		attributes: &f.attributes,
@@ -125,6 +168,7 @@ func (f *FS) connectParts() {
 		nameRules:  &f.nameRules,
 		staleCalls: &f.staleCalls,
 	}
+
 	f.changer = nameChanger{
 		core:         f.core,
 		attributes:   &f.attributes,
@@ -138,6 +182,7 @@ func (f *FS) connectParts() {
 		staleCalls:   &f.staleCalls,
 		unlinked:     &f.unlinked,
 	}
+
 	f.ownCalls = ownCalls{
 		core:        f.core,
 		attributes:  &f.attributes,
@@ -147,12 +192,16 @@ func (f *FS) connectParts() {
 		resolver:    &f.resolver,
 		unreadFiles: &f.unreadFiles,
 	}
+
 	f.access = accessChecker{
 		core:       f.core,
 		attributes: &f.attributes,
 		control:    f.control,
 		freshness:  &f.freshness,
 	}
+}
+
+func (f *FS) connectOpeners() {
 	f.handleParts = handleParts{
 		core:            f.core,
 		backgroundOpens: &f.backgroundOpens,
@@ -172,6 +221,7 @@ func (f *FS) connectParts() {
 		unreadFiles:     &f.unreadFiles,
 		writer:          &f.writer,
 	}
+
 	f.opener = fileOpener{
 		core:         f.core,
 		creator:      &f.creator,
@@ -188,24 +238,27 @@ func (f *FS) connectParts() {
 		writer:       &f.writer,
 		xattrs:       &f.xattrs,
 	}
+
 	f.backgroundOpens = backgroundOpens{
 		core:        f.core,
-		opener:      &f.opener,
-		writer:      &f.writer,
 		creator:     &f.creator,
 		emptyFiles:  &f.emptyFiles,
 		ephemeral:   &f.ephemeral,
 		handleParts: &f.handleParts,
 		notices:     &f.notices,
+		opener:      &f.opener,
+		writer:      &f.writer,
 	}
+
 	f.channels = channels{
 		core:            f.core,
+		backgroundOpens: &f.backgroundOpens,
+		freshness:       &f.freshness,
 		locks:           &f.locks,
 		notices:         &f.notices,
 		writer:          &f.writer,
-		backgroundOpens: &f.backgroundOpens,
-		freshness:       &f.freshness,
 	}
+
 	f.generated = generatedFiles{
 		core:      f.core,
 		channels:  &f.channels,
@@ -219,6 +272,7 @@ func (f *FS) connectParts() {
 		followers:    follow.Source{Host: f.host, Hub: &f.hostMounts.followers, Waker: kernelNotifier{f.core}},
 		members:      member.Source{Host: f.host, Permissions: &f.permissions, Context: f.ctx, CheckCreation: f.nameRules.checkCreation},
 	}
+
 	f.directories = directories{
 		core:        f.core,
 		control:     f.control,
@@ -228,16 +282,5 @@ func (f *FS) connectParts() {
 		handleParts: &f.handleParts,
 		nameRules:   &f.nameRules,
 		staleCalls:  &f.staleCalls,
-	}
-	f.ioctls = ioctls{
-		core:         f.core,
-		freshness:    &f.freshness,
-		inspector:    &f.inspector,
-		locks:        &f.locks,
-		notices:      &f.notices,
-		reader:       &f.reader,
-		scratchFiles: &f.scratchFiles,
-		updater:      &f.updater,
-		writer:       &f.writer,
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
-// A generatedFile is an open file whose contents the daemon generates: a file below .lockfs, or an alias
-// such as name@events or name@token.
+// A generatedFile is an open file whose contents the daemon generates: a file below .lockfs, or an
+// alias such as name@events or name@token.
 type generatedFile struct {
 	freshness *freshness
 	contents  virtualfile.File

@@ -17,9 +17,9 @@ func (h *handle) release(id uint64) {
 	h.parts.fence.forget(h) // last, because close drops byte ranges that refer to the record
 }
 
-// closeAtUnmount closes a handle that its program did not close. Uncommitted writes may be incomplete,
-// so they are discarded and the file keeps its old value. The descriptor stays in the fence table,
-// because its holder may still be running.
+// closeAtUnmount closes a handle that its program did not close. Uncommitted writes may be
+// incomplete, so they are discarded and the file keeps its old value. The descriptor stays in the
+// fence table, because its holder may still be running.
 func (h *handle) closeAtUnmount() {
 	p := h.parts
 	p.host.RevokeUnclosed(&h.lock, h.ino, p.rangeOwners.ownersWith(h))

@@ -53,8 +53,8 @@ func (h *handle) Notice(n notice.Notice) {
 // FeedStatus implements [feed.Request].
 func (h *handle) FeedStatus() feed.Status { return h.parts.notices.feedStatus(h) }
 
-// noteSessionLoss invalidates the file's pages. It also wakes programs that are in poll(2), so that they
-// notice the loss of their byte-range locks.
+// noteSessionLoss invalidates the file's pages. It also wakes programs that are in poll(2), so that
+// they notice the loss of their byte-range locks.
 func (h *handle) noteSessionLoss() {
 	if !h.isOfChannel() {
 		h.parts.invalidations.Inode(0, h.nodeID(), 0, 0)

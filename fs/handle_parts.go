@@ -10,26 +10,32 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// handleParts are the components that an open handle calls. Only the handle's own methods use them, so a
-// component that gets a handle cannot reach others through it.
+// handleParts are the components that an open handle calls. Only the handle's own methods use them,
+// so a component that gets a handle cannot reach others through it.
 type handleParts struct {
 	*core
-	backgroundOpens *backgroundOpens
-	emptyFiles      *emptyFiles
-	ephemeral       *ephemeralFiles
-	fence           *defaultFence
-	freshness       *freshness
-	locks           *fileLocks
-	mappings        *mappings
-	notices         *lockNotices
-	rangeLocks      *rangeLocks
-	rangeOwners     *rangeOwners
-	reader          *valueReader
-	scratchFiles    *scratchFiles
-	sizes           *kernelSizes
-	unlinked        *unlinkedFiles
-	unreadFiles     *unreadFiles
-	writer          *valueWriter
+	emptyFiles   *emptyFiles
+	ephemeral    *ephemeralFiles
+	fence        *defaultFence
+	freshness    *freshness
+	locks        *fileLocks
+	mappings     *mappings
+	notices      *lockNotices
+	rangeLocks   *rangeLocks
+	rangeOwners  *rangeOwners
+	reader       *valueReader
+	scratchFiles *scratchFiles
+	sizes        *kernelSizes
+	unlinked     *unlinkedFiles
+	unreadFiles  *unreadFiles
+	writer       *valueWriter
+
+	backgroundOpens openWithdrawer
+}
+
+// openWithdrawer is what a placeholder needs from backgroundOpens, which itself makes handles.
+type openWithdrawer interface {
+	withdraw(fileID uint64) bool
 }
 
 // opening describes the open that a handle comes from.

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// This file makes a handle an openFile. Each method calls the components that a request concerns, in
-// the order that they need.
+// This file makes a handle an openFile. Each method calls the components that a request concerns,
+// in the order that they need.
 
 // read includes any uncommitted writes that were made through the handle.
 func (h *handle) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status) {
@@ -28,8 +28,8 @@ func (h *handle) poll(kh uint64, flags uint32) uint32 {
 	return h.parts.notices.pollEvents(h)
 }
 
-// write writes to the handle's write buffer, which is committed later. In the posix mount view, each
-// write is committed immediately.
+// write writes to the handle's write buffer, which is committed later. In the posix mount view,
+// each write is committed immediately.
 func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	p := h.parts
 	p.fence.noteWrite(h)
@@ -89,8 +89,9 @@ func (h *handle) flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return st
 }
 
-// sync commits the write buffer, regardless of which process wrote to it. If the lock has been lost, it
-// fails even if there is nothing to commit, so that the caller doesn't conclude that all is well.
+// sync commits the write buffer, regardless of which process wrote to it. If the lock has been
+// lost, it fails even if there is nothing to commit, so that the caller doesn't conclude that all
+// is well.
 func (h *handle) sync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	p := h.parts
 	errno := p.writer.commit(p.call(&in.InHeader, cancel), h)

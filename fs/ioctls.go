@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// ioctls checks each ioctl(2) request, makes it wait as an OPEN would, and passes it to the component
-// that it concerns.
+// ioctls checks each ioctl(2) request, makes it wait as an OPEN would, and passes it to the
+// component that it concerns.
 type ioctls struct {
 	*core
 	freshness    *freshness
@@ -104,7 +104,7 @@ func isHandleIoctl(cmd uint32) bool {
 	return ioc.Size(cmd) != 0 && cmd != ioc.CmdCheck && cmd != ioc.CmdAlone && cmd != ioc.CmdEntries
 }
 
-// serveOnHandle passes such an ioctl to the component that it concerns.
+// serveOnHandle passes an ioctl for a handle to the component that it concerns.
 func (ic *ioctls) serveOnHandle(c *lockd.Call, h *handle, cmd uint32, payload, reply []byte) syscall.Errno {
 	switch cmd {
 	case ioc.CmdRequest:

@@ -13,12 +13,12 @@ import (
 
 // The kernel caches one size per file, shared by all processes. lseek(2) with SEEK_END, the offset
 // after an append, sendfile(2), splice(2), copy_file_range(2) and mappings all use it, mostly
-// without asking the daemon. This file keeps it correct after the value has changed on another host
-// or through another mount (package sizes). For uncommitted writes, see uncommitted_size.go.
-
+// without asking the daemon. Package sizes corrects it after the value has changed on another host
+// or through another mount.
+//
 // A file with uncommitted writes has two sizes: the writer's, and the committed one for everyone
-// else. stat(2) returns what the daemon replies, so each caller gets its own. But the kernel also
-// keeps one size for all processes (see kernel_size.go), and takes it from any reply:
+// else. stat(2) returns what the daemon replies, so each caller gets its own. But the kernel takes
+// its one size from any reply:
 //
 //   - It normally has the writer's size.
 //   - While the file is also open elsewhere, it has at least the committed size, because sendfile(2)
@@ -77,7 +77,7 @@ func (w *writingHandles) get(ino uint64) []*handle {
 	return w.handles[ino]
 }
 
-// trackUncommittedSize is called after a change to the write buffer. The caller must hold mu.
+// trackUncommittedSize is called after a change to the write buffer. The caller must hold h.mu.
 func (ks *kernelSizes) trackUncommittedSize(h *handle, hasDroppedWrites bool) {
 	w := h.work
 	isWriting := w.isPending() && h.hasWriteLock()
@@ -93,10 +93,11 @@ func (ks *kernelSizes) forgetWriter(h *handle) { ks.writingHandles.set(h, false)
 // hasWriters reports whether any handle of the mount has uncommitted writes.
 func (ks *kernelSizes) hasWriters() bool { return ks.writingHandles.count.Load() != 0 }
 
-// pin makes the kernel keep the writer's size. The caller must hold mu.
+// pin makes the kernel keep the writer's size. The caller must hold h.mu.
 func (ks *kernelSizes) pin(h *handle) { h.ensureWork().sizeSharing.isPinned = true }
 
-// noteLastClose records whether the last close commits the handle's writes. The caller must hold mu.
+// noteLastClose records whether the last close commits the handle's writes. The caller must hold
+// h.mu.
 func (ks *kernelSizes) noteLastClose(h *handle, commits bool) { h.work.sizeSharing.isClosing = commits }
 
 // uncommittedSize is a snapshot of a writer's size.
@@ -244,7 +245,7 @@ func (ks *kernelSizes) prepareSizeForReader(h *handle) {
 	}
 }
 
-// exportHandle adds a handle's use of the kernel's size to a handover. The caller must hold mu.
+// exportHandle adds a handle's use of the kernel's size to a handover. The caller must hold h.mu.
 func (ks *kernelSizes) exportHandle(h *handle, x *HandleHandover) {
 	x.MayShareSize = !h.work.sizeSharing.isPinned
 	x.HasSharedSize = h.work.sizeSharing.isShared

@@ -12,9 +12,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file gives programs the fencing token and the sequencer of their lock, and validates
-// sequencers.
-
 // lockFinder finds the handle with a caller's lock, for a request that does not name that handle.
 type lockFinder struct {
 	*core

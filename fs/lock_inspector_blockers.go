@@ -57,13 +57,12 @@ func (li *lockInspector) findSilentBlocker(c *lockd.Call, n *state.Node) string 
 	return ""
 }
 
-// This file finds a host that has died while it was waiting for a lock. Its requests keep their
-// places in the queue until its session expires.
-
 // maxReportsScanned limits the search for the waits below a directory.
 const maxReportsScanned = 1 << 14
 
-// findSilentWaiter returns the unresponsive host with the earliest wait on n's path, or "".
+// findSilentWaiter returns the unresponsive host with the earliest wait on n's path, or "". A host
+// that has died while it was waiting for a lock keeps its places in the queue until its session
+// expires.
 func (li *lockInspector) findSilentWaiter(c *lockd.Call, n *state.Node) string {
 	v := li.host.View()
 	probed := []uint64{li.host.Session()}

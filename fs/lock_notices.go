@@ -21,7 +21,7 @@ type lockNotices struct {
 
 // updateCharge charges the memory of the queued notices to the user who opened the handle.
 // If the user cannot afford them, only the newest notice is kept. Its Path field is also cleared if
-// the notice is larger than unchargedBytes. The caller must hold noticesMu.
+// the notice is larger than unchargedBytes. The caller must hold h.noticesMu.
 func (ln *lockNotices) updateCharge(h *handle) {
 	ledger, n := ln.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
@@ -34,7 +34,7 @@ func (ln *lockNotices) updateCharge(h *handle) {
 	}
 }
 
-// ensureQueue returns h.notices, allocating it if necessary. The caller must hold noticesMu.
+// ensureQueue returns h.notices, allocating it if necessary. The caller must hold h.noticesMu.
 func (ln *lockNotices) ensureQueue(h *handle) *noticeQueue {
 	if h.notices == nil {
 		h.notices = &noticeQueue{charge: memory.Charge{UID: h.lock.OpenerUID, Kind: memory.Notices}}

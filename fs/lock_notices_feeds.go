@@ -101,9 +101,6 @@ func (ln *lockNotices) reportLossFirst(c *lockd.Call, h *handle) {
 	h.notices.feedTopic.NoteChange()
 }
 
-// This file converts locks for programs that have no ioctl(2). They name a lock by its feed and tag,
-// as in NAME@pr,convert=1,feed=ID,tag=N, and read the outcome from the feed.
-
 func (ln *lockNotices) latestFeedConversion(h *handle) feedConversion {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()

@@ -30,7 +30,7 @@ func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	}
 }
 
-// If a request arrives between a conversion and the call to dropBlockingNotices, the holder must
+// If a request arrives between a conversion and the call to dropBlocking, the holder must
 // keep the notice about that request. Only the notices for the lock's earlier mode may be dropped.
 func TestConversionDropsOnlyEarlierBlockingNotices(t *testing.T) {
 	r := newRig(t)

@@ -71,8 +71,8 @@ func (mp *mappings) writeBackOnMount(c *lockd.Call, h *handle, except uint64) {
 	}
 }
 
-// writeBackAtClose writes back mapped pages before a FLUSH releases the byte-range locks that protect
-// them. The kernel has already done so for the node that is being closed.
+// writeBackAtClose writes back mapped pages before a FLUSH releases the byte-range locks that
+// protect them. The kernel has already done so for the node that is being closed.
 func (mp *mappings) writeBackAtClose(h *handle, cancel <-chan struct{}, in *fuse.FlushIn) {
 	if mp.hostMounts.mappedCount.Load() == 0 {
 		return

@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// This file implements the first step of a reload: the old daemon stops handling requests, so that
-// its mounts do not change while it exports them.
+// This file has the three steps of a reload. The old daemon stops handling requests, so that its
+// mounts do not change (Suspend). It then exports each as a Handover (Export), from which the new
+// daemon rebuilds and serves it (Import).
 
 // Suspend stops the given mounts so that another daemon can take them over. The caller must pass
 // all mounts of one host. Programs notice only a pause; see [conn.Suspend]. Suspend also pauses the
@@ -128,9 +129,6 @@ func (m *Mounted) Abandon() {
 	}()
 }
 
-// This file implements the second step of a reload: the old daemon exports a suspended mount as a
-// Handover.
-
 // Export returns the state that the new daemon needs to take over a suspended mount, and the
 // descriptor of the FUSE device, which must be passed along with it. The host must be suspended
 // too.
@@ -145,9 +143,6 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 	m.fs.exportState(&h)
 	return h, m.mount.Device(), nil
 }
-
-// This file implements the last step of a reload: the new daemon rebuilds a mount from its Handover
-// and serves it.
 
 // Import rebuilds a mount that another daemon has exported with Mounted.Export. The handover, not
 // the options, determines the mount point, the mount view and the users who have access. The host

@@ -16,9 +16,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// nameChanger creates, removes and renames files, directories and links. The kernel holds the directory
-// lock during these operations, so they finish within the operation timeout, cannot be interrupted, and
-// never wait for an invalidation.
+// nameChanger creates, removes and renames files, directories and links. The kernel holds the
+// directory lock during these operations, so they finish within the operation timeout, cannot be
+// interrupted, and never wait for an invalidation.
 type nameChanger struct {
 	*core
 	attributes   *attributes

@@ -17,8 +17,8 @@ import (
 // A symbolic link can point anywhere, even outside the mount, where an open takes no lock, and no
 // lock prevents it from being replaced. Symbolic links are therefore not followed where a name
 // identifies a lock: in the lock and dlmfs views, among slots, and below a fence. The kernel
-// follows a link only through READLINK and never caches the target, so Readlink enforces this rule.
-// Only aliases need a separate check.
+// follows a link only through READLINK and never caches the target, so nameResolver.readlink
+// enforces this rule. Only aliases need a separate check.
 
 // link creates a hard link. The new name must be in the same directory as the existing one.
 func (nc *nameChanger) link(in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {

@@ -264,12 +264,12 @@ func (rs *nameResolver) readlink(h *fuse.InHeader) ([]byte, fuse.Status) {
 	return n.Value, fuse.OK
 }
 
-// This file keeps a host from passing off its copy of the tree as the truth. The copy lags behind
+// A host must not pass off its copy of the tree as the truth. The copy lags behind
 // the leader's by a moment, and without a lease by any length of time.
 //
 //	                    with a lease                without one
 //	a missing name      waits for the read index    EIO
-//	a listing           this host's copy            EIO (see readEntries)
+//	a listing           this host's copy            EIO (see dirHandle.readDir)
 //	an existing name    this host's copy            resolves, so that a request can wait
 //	its attributes      this host's copy            see checkAttributeQuery
 

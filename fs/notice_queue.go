@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// noticeQueue is a queue of the notices about a handle's lock that the program has not read yet, oldest
-// first. On overflow, the oldest are dropped.
+// noticeQueue is a queue of the notices about a handle's lock that the program has not read yet,
+// oldest first. On overflow, the oldest are dropped.
 type noticeQueue struct {
 	queue   []notice.Notice
 	dropped uint64 // notices dropped since the last one was taken
@@ -91,7 +91,9 @@ type takenNotice struct {
 	remaining int    // notices still queued
 }
 
-// feedConversion is the latest conversion that was requested through an alias.
+// feedConversion is the latest conversion that was requested through an alias. Programs that have
+// no ioctl(2) name a lock by its feed and tag, as in NAME@pr,convert=1,feed=ID,tag=N, and read the
+// outcome from the feed.
 type feedConversion struct {
 	id        uint32 // chosen by the program; 0 if there was none
 	isWaiting bool

@@ -24,8 +24,8 @@ type openFile interface {
 	fixedBytes() int
 	// release closes a file that has left the handle table. id is the ID that it had there, or 0.
 	release(id uint64)
-	// export returns the file's state for a reload, without the ID and UID fields. noticesByUser counts
-	// the notices that have been exported so far.
+	// export returns the file's state for a reload, without the ID and UID fields. noticesByUser
+	// counts the notices that have been exported so far.
 	export(noticesByUser map[uint32]int) FileHandover
 }
 
@@ -33,7 +33,8 @@ type openFile interface {
 type readableFile interface {
 	openFile
 	read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status)
-	// poll returns the events that poll(2) reports. kh and flags are for [conn.PollWaiters.NotePoll].
+	// poll returns the events that poll(2) reports. kh and flags are for
+	// [conn.PollWaiters.NotePoll].
 	poll(kh uint64, flags uint32) uint32
 }
 
@@ -53,7 +54,8 @@ type listedFile interface {
 
 // A lockingFile can hold a lock through ioctl(2).
 type lockingFile interface {
-	// handleForIoctl returns the handle that an ioctl operates on, or nil if the file does not support it.
+	// handleForIoctl returns the handle that an ioctl operates on, or nil if the file does not
+	// support it.
 	handleForIoctl(c *lockd.Call, cmd uint32) (*handle, syscall.Errno)
 }
 
@@ -67,8 +69,21 @@ type feedReporter interface {
 	rejoinFeed(x *FileHandover)
 }
 
-// A resumedFile has work to take up once the new daemon serves the mount. The previous daemon may have
-// missed some wakeups while it was stopping, so that includes waking its pollers.
+// A resumedFile has work to take up once the new daemon serves the mount. The previous daemon may
+// have missed some wakeups while it was stopping, so that includes waking its pollers.
 type resumedFile interface {
 	resume()
 }
+
+// Handlers ask for these interfaces at run time, so a method with the wrong signature would go
+// unnoticed.
+var (
+	_ = []readableFile{(*handle)(nil), (*generatedFile)(nil), (*feedFile)(nil), (*requestFile)(nil), (*memberFile)(nil)}
+	_ = []writableFile{(*handle)(nil), (*generatedFile)(nil), (*requestFile)(nil), (*memberFile)(nil)}
+	_ = []flushedFile{(*handle)(nil), (*requestFile)(nil)}
+	_ = []listedFile{(*dirHandle)(nil), (*fixedListing)(nil)}
+	_ = []lockingFile{(*handle)(nil), (*dirHandle)(nil)}
+	_ = []cachedFile{(*handle)(nil), (*dirHandle)(nil)}
+	_ = []feedReporter{(*handle)(nil), (*generatedFile)(nil)}
+	_ = []resumedFile{(*handle)(nil), (*generatedFile)(nil), (*memberFile)(nil)}
+)

@@ -16,7 +16,7 @@ import (
 // ownCalls handles the requests that come from the daemon's own threads.
 //
 // The daemon makes system calls on its own mount to emit inotify events (package inotify), to
-// correct cached file sizes (kernel_size.go) and to block flock(2) on directories (package
+// correct cached file sizes (package sizes) and to block flock(2) on directories (package
 // dirflock). The resulting requests never block or propose anything to the log. They must not
 // disturb names and nodes that other processes are using, so they follow these rules:
 //
@@ -211,8 +211,8 @@ func (oc *ownCalls) replyMoved(ino uint64, out *fuse.EntryOut) fuse.Status {
 	return fuse.OK
 }
 
-// getAttr is like FS.GetAttr, but also works for inodes that the daemon uses only to emit inotify
-// events. Those are removed nodes and temporary stand-ins for real ones (see ownCalls).
+// getAttr is like attributes.getAttr, but also works for inodes that the daemon uses only to emit
+// inotify events. Those are removed nodes and temporary stand-ins for real ones (see ownCalls).
 func (oc *ownCalls) getAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if isStaged(in.NodeId) {
 		fillStagedAttr(&out.Attr, in.NodeId, in.NodeId&1 != 0)

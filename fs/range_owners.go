@@ -16,7 +16,7 @@ type rangeOwners struct {
 	byterange.Owners
 }
 
-// exportHandle adds a handle's lock owners to a handover. The caller must hold mu.
+// exportHandle adds a handle's lock owners to a handover. The caller must hold h.mu.
 func (ro *rangeOwners) exportHandle(h *handle, x *HandleHandover) { x.RangeOwners = h.work.rangeOwners }
 
 func (ro *rangeOwners) importHandle(h *handle, x *HandleHandover) {
@@ -80,8 +80,8 @@ func (ro *rangeOwners) dropOwner(c *lockd.Call, h *handle, owner uint64) {
 	}
 }
 
-// dropAll releases the byte-range locks that remain when a handle is closed. These are the OFD locks,
-// which belong to the handle rather than to a process.
+// dropAll releases the byte-range locks that remain when a handle is closed. These are the OFD
+// locks, which belong to the handle rather than to a process.
 func (ro *rangeOwners) dropAll(h *handle) {
 	var owners []uint64
 	h.mu.Lock()

@@ -14,10 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file handles requests from system calls that run into a removed node, or that the kernel
-// retries after ESTALE. See package stalecall.
-
-// staleCalls decides what becomes of a system call that runs into a removed node.
+// staleCalls decides what becomes of a system call that runs into a removed node, or that the
+// kernel retries after ESTALE. See package stalecall.
 type staleCalls struct {
 	*core
 	ephemeral *ephemeralFiles

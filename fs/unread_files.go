@@ -10,12 +10,12 @@ import (
 )
 
 // unreadFiles tracks the descriptors that were opened without a lock, and have neither read nor
-// requested a lock yet. See first_read.go.
+// requested a lock yet. See unread_files_first_read.go.
 //
 // fstat(2) does not name its descriptor, so its reply may be meant for any that the caller's process
 // has for the file. Such an event is recorded once, with its moment, and each descriptor later picks
 // out those since its open. No request therefore costs more with the number of descriptors.
-// unread_sizes.go has the methods that record sizes.
+// unread_files_sizes.go has the methods that record sizes.
 type unreadFiles struct {
 	*core
 	sizes *kernelSizes
@@ -57,7 +57,7 @@ type unreadDescriptor struct {
 type unreadFile struct {
 	count     int       // of descriptors
 	unsorted  list.List // of *handle
-	unwatched list.List // of *handle; see empty_copies.go
+	unwatched list.List // of *handle; see watchForEmptyCopies
 
 	// described lists the latest replies to any process, because it may have inherited a descriptor.
 	described givenSizes

@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file keeps two promises to a program that opens a file without a lock in the lock view:
+// unreadFiles and valueReader keep two promises to a program that opens a file without a lock in
+// the lock view:
 //
 //   - It reads no value that had been replaced before the open. NFS calls this close-to-open
 //     consistency. The host catches up with the leader's read index, once for each open.
@@ -111,7 +112,7 @@ func (t *unreadFiles) refreshSizeForSeek(h *handle, in *fuse.InHeader) {
 }
 
 // The kernel sets its size of a file to 0 after an open with O_TRUNC, whatever the daemon replies.
-// A reader's sendfile(2) then returns 0 without sending a READ, so spliced_reads.go cannot refuse it,
+// A reader's sendfile(2) then returns 0 without sending a READ, so isUnsafeSplice cannot refuse it,
 // and the reader takes the value for empty.
 //
 // The daemon next hears of that reader when it closes the file, so that call fails. A program that

@@ -142,7 +142,8 @@ func (t *unreadFiles) noteSize(s *sizeRequest, version []byte) {
 	}
 }
 
-// restoreSize records the version whose size the previous daemon has given to a descriptor's reader.
+// restoreSize records the version whose size the previous daemon has given to a descriptor's
+// reader.
 func (t *unreadFiles) restoreSize(h *handle, version []byte) {
 	request := sizeRequest{ino: h.ino, uid: h.lock.OpenerUID, ledger: t.host.Memory(), seeker: h, began: t.now()}
 	t.noteSize(&request, version)

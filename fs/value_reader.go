@@ -190,7 +190,7 @@ func (vr *valueReader) ioctlValueGet(_ *lockd.Call, h *handle, payload, reply []
 	return 0
 }
 
-// exportHandle adds the state of a handle's reads to a handover. The caller must hold mu.
+// exportHandle adds the state of a handle's reads to a handover. The caller must hold h.mu.
 func (vr *valueReader) exportHandle(h *handle, x *HandleHandover) {
 	cursor := h.work.cursor.Export()
 	x.Reading, x.ReadTo = cursor.Version, cursor.Next

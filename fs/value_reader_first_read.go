@@ -52,7 +52,8 @@ func (vr *valueReader) importSizedVersion(h *handle) {
 	vr.unreadFiles.restoreSize(h, h.work.cursor.Version())
 }
 
-// isUnreadWithoutLock reports whether the handle's next read is one that this file is about.
+// isUnreadWithoutLock reports whether the handle's next read is the first one without a lock; see
+// unread_files_first_read.go.
 func (vr *valueReader) isUnreadWithoutLock(h *handle) bool {
 	if vr.mountView != ViewLock || h.lock.Mode() != queue.None || nodeid.IsAlias(h.nodeID()) {
 		return false
@@ -107,7 +108,7 @@ func (vr *valueReader) prepareFirstRead(h *handle, cancel <-chan struct{}, in *f
 }
 
 // checkSizedRead fails a first READ that ends exactly at the size of one of the given versions, if it
-// would get only a part of another one. The caller must hold mu.
+// would get only a part of another one. The caller must hold h.mu.
 func (vr *valueReader) checkSizedRead(h *handle, in *fuse.ReadIn, described []readcursor.Fingerprint) fuse.Status {
 	version := h.work.cursor.Version()
 	if n := h.currentNode(); version == nil && n != nil {

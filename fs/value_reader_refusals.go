@@ -32,8 +32,8 @@ func (vr *valueReader) readsWithoutLock(h *handle) bool {
 }
 
 // On recent kernels, a read through io_uring(7) does not advance the position of a file with
-// FOPEN_DIRECT_IO, just like a write (see ring_writes.go). A program that reads to the end would get
-// the same bytes forever, so the daemon refuses to repeat them.
+// FOPEN_DIRECT_IO, just like a write (see checkRingWrite). A program that reads to the end would
+// get the same bytes forever, so the daemon refuses to repeat them.
 
 // readRun is the range that a handle's latest consecutive reads have returned.
 type readRun struct {

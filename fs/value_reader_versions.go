@@ -15,14 +15,15 @@ import (
 // This file carries out what a read cursor decides; see package readcursor.
 
 // readState is the state of a handle's reads. handle.mu guards it. Its cursor stays empty in mount
-// views that commit each write immediately, because programs there expect the behavior of a local disk.
+// views that commit each write immediately, because programs there expect the behavior of a local
+// disk.
 type readState struct {
 	cursor       readcursor.Cursor
 	cursorMemory memory.Share  // for the cursor's version
 	readAt       time.Duration // Host.Now at the last read
 
 	settledGeneration uint64  // see settleRead
-	lastReads         readRun // see ring_reads.go
+	lastReads         readRun // see isRepeatedRingRead
 }
 
 // setCursor charges the cursor's version to a user. If the user cannot afford it, setCursor empties
@@ -36,7 +37,7 @@ func (r *readState) setCursor(ledger *memory.Ledger, uid uint32, cursor readcurs
 	return err
 }
 
-// cursorRead describes a READ to the cursor. The caller must hold mu.
+// cursorRead describes a READ to the cursor. The caller must hold h.mu.
 func (vr *valueReader) cursorRead(h *handle, in *fuse.ReadIn) readcursor.Read {
 	return readcursor.Read{
 		Offset:         in.Offset,
@@ -47,7 +48,7 @@ func (vr *valueReader) cursorRead(h *handle, in *fuse.ReadIn) readcursor.Read {
 	}
 }
 
-// relationOf says how a READ relates to the handle's previous one. The caller must hold mu.
+// relationOf says how a READ relates to the handle's previous one. The caller must hold h.mu.
 func (vr *valueReader) relationOf(h *handle, in *fuse.ReadIn) readcursor.Relation {
 	if h.work == nil {
 		return readcursor.Unrelated
@@ -98,7 +99,8 @@ func (vr *valueReader) readValue(h *handle, buf []byte, in *fuse.ReadIn) (int, f
 	return copy(buf, data), fuse.OK
 }
 
-// setCursor is like readState.setCursor, for the user who opened the handle. The caller must hold mu.
+// setCursor is like readState.setCursor, for the user who opened the handle. The caller must hold
+// h.mu.
 func (vr *valueReader) setCursor(h *handle, cursor readcursor.Cursor) syscall.Errno {
 	return errno(h.ensureWork().setCursor(vr.host.Memory(), h.lock.OpenerUID, cursor), treeCall)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// valueUpdater commits several values atomically; see ioc.Update. The kernel never sees the file names,
-// so it checks all permissions itself.
+// valueUpdater commits several values atomically; see ioc.Update. The kernel never sees the file
+// names, so it checks all permissions itself.
 type valueUpdater struct {
 	*core
 	nameRules *nameRules

@@ -161,8 +161,8 @@ func (vw *valueWriter) writeUnbuffered(c *lockd.Call, h *handle, owner uint64, w
 	return uint32(len(w.data)), fuse.OK
 }
 
-// lockToWrite acquires mu for a buffered write, and returns with mu held only on success. It first
-// waits for any commit in progress. The handle's lock may be converted during that wait, so
+// lockToWrite acquires h.mu for a buffered write, and returns with h.mu held only on success. It
+// first waits for any commit in progress. The handle's lock may be converted during that wait, so
 // lockToWrite then calls checkWrite to confirm that the write is still allowed.
 func (vw *valueWriter) lockToWrite(h *handle, in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer) fuse.Status {
 	for {

@@ -199,7 +199,8 @@ var abruptSignals = []syscall.Signal{
 // for certain would take a look into /proc at every close.
 const minHeirTime = 250 * time.Millisecond
 
-// noteOrderlyClose records the FLUSH of a thread that is not being killed. The caller must hold mu.
+// noteOrderlyClose records the FLUSH of a thread that is not being killed. The caller must hold
+// h.mu.
 func (vw *valueWriter) noteOrderlyClose(h *handle, thread uint32) {
 	h.flags &^= heirWasKilled
 	if thread == h.lock.Opener || thread == h.holderPID {
@@ -207,7 +208,7 @@ func (vw *valueWriter) noteOrderlyClose(h *handle, thread uint32) {
 	}
 }
 
-// noteKilledHeir records the FLUSH of an heir that is dying of a signal. The caller must hold mu.
+// noteKilledHeir records the FLUSH of an heir that is dying of a signal. The caller must hold h.mu.
 func (vw *valueWriter) noteKilledHeir(h *handle, signal syscall.Signal) {
 	hasOutlivedOpener := vw.host.Now()-vw.hostMounts.openerCloseTimes.lastOf(h.ino) >= minHeirTime
 	if h.holderPID != 0 && hasOutlivedOpener && slices.Contains(abruptSignals, signal) {
@@ -215,7 +216,7 @@ func (vw *valueWriter) noteKilledHeir(h *handle, signal syscall.Signal) {
 	}
 }
 
-// isMarkDueForHeir reports whether the last close must mark the value. The caller must hold mu.
+// isMarkDueForHeir reports whether the last close must mark the value. The caller must hold h.mu.
 func (vw *valueWriter) isMarkDueForHeir(h *handle) bool {
 	if h.flags&heirWasKilled == 0 {
 		return false

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits values. A write buffer is committed atomically: on FLUSH or RELEASE (close.go),
-// on FSYNC, before a conversion to a mode that does not permit writing (lock_request.go), and when
+// This file commits values. A write buffer is committed atomically: on FLUSH or RELEASE,
+// on FSYNC, before a conversion to a mode that does not permit writing, and when
 // an ioctl sets a value. In a write-through mount view, each write is committed immediately.
 
 // commit commits the buffered writes, if any, and waits for the result. It also returns the error of
@@ -63,7 +63,7 @@ func (vw *valueWriter) commitExclusively(c *lockd.Call, h *handle) (done func(),
 }
 
 // startCommit keeps other writes and commits out until the returned function is called. The caller
-// must hold mu, from lockAfterCommit, and must release it before calling that function.
+// must hold h.mu, from lockAfterCommit, and must release it before calling that function.
 func (vw *valueWriter) startCommit(h *handle) (done func()) {
 	w := h.ensureWork()
 	over := make(chan struct{})
@@ -81,7 +81,7 @@ func (vw *valueWriter) startCommit(h *handle) (done func()) {
 type commitBuilder func(current writebuffer.Version) *statepb.Commit
 
 // proposeCommit sends a commit to the log under the lock that h holds or borrows, and waits for it.
-// The caller must hold mu, which is released during the wait, and must have called startCommit.
+// The caller must hold h.mu, which is released during the wait, and must have called startCommit.
 func (vw *valueWriter) proposeCommit(c *lockd.Call, h *handle, build commitBuilder) syscall.Errno {
 	l := h.work.borrowed
 	h.mu.Unlock()
@@ -132,7 +132,7 @@ func (vw *valueWriter) commitWithRetries(c *lockd.Call, h *handle, lock *lockd.L
 	return state.Stale
 }
 
-// lockAfterCommit waits until no commit is in progress, and returns with mu held. It cannot be
+// lockAfterCommit waits until no commit is in progress, and returns with h.mu held. It cannot be
 // interrupted, but no commit outlasts the lease.
 func (vw *valueWriter) lockAfterCommit(c *lockd.Call, h *handle) {
 	for {

@@ -11,8 +11,8 @@ import (
 
 // This file carries out what a write buffer has decided; see package writebuffer.
 
-// settleBuffer must follow every event that is reported to the write buffer, before mu is released.
-// If the event marks the value invalid, the result is that of startMark.
+// settleBuffer must follow every event that is reported to the write buffer, before h.mu is
+// released. If the event marks the value invalid, the result is that of startMark.
 func (vw *valueWriter) settleBuffer(h *handle) (marked <-chan struct{}) {
 	buffer := &h.work.writeBuffer
 	isMarkDue := buffer.TakeMark()
@@ -34,7 +34,7 @@ func (vw *valueWriter) settleBuffer(h *handle) (marked <-chan struct{}) {
 }
 
 // writeLock returns the lock that h writes under, and what h's writes are to that lock. The caller
-// must hold mu.
+// must hold h.mu.
 func (vw *valueWriter) writeLock(h *handle) (*lockd.Lock, lockd.UnfinishedWork) {
 	if h.work != nil && h.work.borrowed != nil {
 		return &h.work.borrowed.lender.lock, lockd.BorrowedWrites

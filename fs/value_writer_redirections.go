@@ -16,7 +16,7 @@ import (
 // not recognized, RELEASE commits instead.
 
 // isRedirection reports whether h is a plain write-only open, or one of name@pw,held, and can still
-// commit. The caller must hold mu.
+// commit. The caller must hold h.mu.
 //
 // A descriptor that also serves as a lock is no redirection, because its holder may publish several
 // values. That is one with another alias, or on which flock(2) has replaced the PW of the open.
@@ -30,11 +30,11 @@ func (vw *valueWriter) isRedirection(h *handle) bool {
 	return h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID())
 }
 
-// isBorrower reports whether h was opened as name@pw,held. The caller must hold mu.
+// isBorrower reports whether h was opened as name@pw,held. The caller must hold h.mu.
 func (vw *valueWriter) isBorrower(h *handle) bool { return h.work != nil && h.work.borrowed != nil }
 
 // outcomeOfClose tells what a FLUSH means for a redirection. For other handles, the result is
-// process.NoCommand. The caller must hold mu, which is released while processes are inspected.
+// process.NoCommand. The caller must hold h.mu, which is released while processes are inspected.
 func (vw *valueWriter) outcomeOfClose(c *lockd.Call, h *handle, owner uint64, exit process.Exit) process.CloseOutcome {
 	if !vw.isRedirection(h) || (h.work != nil && h.work.redirection.IsOver()) {
 		return process.NoCommand
@@ -58,20 +58,20 @@ func (vw *valueWriter) outcomeOfClose(c *lockd.Call, h *handle, owner uint64, ex
 	return w.redirection.NoteClose(closing, d)
 }
 
-// noteRedirectedWrite must precede a buffered write. The caller must hold mu.
+// noteRedirectedWrite must precede a buffered write. The caller must hold h.mu.
 func (vw *valueWriter) noteRedirectedWrite(h *handle, thread uint32) {
 	if vw.isRedirection(h) && vw.isThreadOfOpener(h, thread) {
 		h.ensureWork().redirection.NoteWriteOfOpener()
 	}
 }
 
-// isThreadOfOpener is for a handle with a write lock. The caller must hold mu.
+// isThreadOfOpener is for a handle with a write lock. The caller must hold h.mu.
 func (vw *valueWriter) isThreadOfOpener(h *handle, thread uint32) bool {
 	return thread == h.lock.Opener || process.Tgid(thread) == h.holderPID
 }
 
 // noteClose reports to the write buffer a close that is no kill, and returns whether it commits. The
-// caller must hold mu.
+// caller must hold h.mu.
 func (vw *valueWriter) noteClose(c *lockd.Call, h *handle, owner uint64, outcome process.CloseOutcome) (commits bool) {
 	buffer := &h.work.writeBuffer
 	switch outcome {
@@ -92,7 +92,7 @@ func (vw *valueWriter) noteClose(c *lockd.Call, h *handle, owner uint64, outcome
 	return buffer.Close(owner, isHolderExiting || isDoomed)
 }
 
-// noteKill reports a kill to the write buffer. The caller must hold mu.
+// noteKill reports a kill to the write buffer. The caller must hold h.mu.
 func (vw *valueWriter) noteKill(h *handle, owner uint64, isHolderKilled bool, outcome process.CloseOutcome) {
 	buffer := &h.ensureWork().writeBuffer
 	switch outcome {

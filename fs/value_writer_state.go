@@ -16,9 +16,9 @@ type writeState struct {
 	pieces       partialValues
 	charge       memory.Charge // for writeBuffer and pieces
 
-	redirection       process.Redirection // see redirections.go
-	quorumProvenUntil time.Duration       // see quorum_proof.go
-	lastWrites        writeRun            // see ring_writes.go
+	redirection       process.Redirection // see value_writer_redirections.go
+	quorumProvenUntil time.Duration       // see proveQuorum
+	lastWrites        writeRun            // see checkRingWrite
 
 	borrowed *loan // set if the handle was opened as name@pw,held
 	lent     *loan // set while such a handle uses this handle's lock
@@ -78,22 +78,22 @@ func (w *writeState) size() int {
 	return bytes
 }
 
-// chargeBuffers counts the growth of the handle's buffers (h.work) against the memory limit of the
+// chargeBuffers counts the growth of the handle's buffers against the memory limit of the
 // user who opened it. If it returns ENOMEM, the caller must undo the growth and call
-// updateWorkCharge. The caller must hold mu.
+// updateCharge. The caller must hold h.mu.
 func (vw *valueWriter) chargeBuffers(h *handle) syscall.Errno {
 	return errno(vw.host.Memory().TrySet(&h.work.charge, h.work.size()), treeCall)
 }
 
-// updateCharge counts the current size of the handle's buffers (h.work) as memory used by the
-// user who opened it. Unlike chargeWork, it ignores the memory limit. The caller must hold mu.
+// updateCharge counts the current size of the handle's buffers as memory used by the
+// user who opened it. Unlike chargeBuffers, it ignores the memory limit. The caller must hold h.mu.
 func (vw *valueWriter) updateCharge(h *handle) {
 	if h.work != nil {
 		vw.host.Memory().Set(&h.work.charge, h.work.size())
 	}
 }
 
-// freeBuffers is called when a handle is closed. The caller must hold mu.
+// freeBuffers is called when a handle is closed. The caller must hold h.mu.
 func (vw *valueWriter) freeBuffers(h *handle) {
 	w := h.work
 	if w.writeBuffer.IsPending() {
@@ -135,7 +135,7 @@ func (vw *valueWriter) abandonWrites(h *handle) {
 }
 
 // exportHandle adds the state of a handle's writes to a handover that has its lock. The caller must
-// hold mu.
+// hold h.mu.
 func (vw *valueWriter) exportHandle(h *handle, x *HandleHandover) {
 	w := h.work
 	if n := h.currentNode(); n != nil {

@@ -63,7 +63,7 @@ func rootEntries(o *Options) []rootEntry {
 }
 
 // attr makes the daemon's user the owner of .lockfs, so that the kernel lets the daemon's own
-// system calls modify names in it; see fs/daemon_requests.go.
+// system calls modify names in it; see fs/own_calls.go.
 func (rootDir) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode, a.Uid = syscall.S_IFDIR|0o755, DaemonUID
 	return true

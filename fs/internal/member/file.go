@@ -1,9 +1,9 @@
 // Package member implements the open file through which a program registers a member of a service.
 //
-// The program writes to DIR/.lock@nl,member=ID/NAME, and repeats that write about once a second; the
-// manual's protocol.md has the format. A write that agrees with the replicated state
-// (lockd/state/member.go) only restarts the TTL. Any other one makes the state agree. So the same write
-// registers, renews, and returns after an outage, and the daemon retries nothing.
+// The program writes to DIR/.lock@nl,member=ID/NAME, and repeats that write about once a second;
+// the manual's protocol.md has the format. A write that agrees with the replicated state
+// (lockd/state/member.go) only restarts the TTL. Any other one makes the state agree. So the same
+// write registers, renews, and returns after an outage, and the daemon retries nothing.
 package member
 
 import (
