@@ -10,11 +10,11 @@ import (
 )
 
 // The package comments of the large packages have a map of their files, by topic. Its lines are
-// indented, and may use patterns such as handover_*.go. Package lockd needs none; see
+// indented, and may use patterns such as handover_*.go. Packages lockd and fs need none; see
 // TestFilesAreNamedAfterTheirOwner.
 func TestMapsListEveryFile(t *testing.T) {
 	fileName := regexp.MustCompile(`[\w*]+\.go\b`)
-	for _, dir := range []string{"cluster", "fs", "lockd/state"} {
+	for _, dir := range []string{"cluster", "lockd/state"} {
 		listed := []string{"doc.go"}
 		for line := range strings.Lines(read(t, dir+"/doc.go")) {
 			if !strings.HasPrefix(line, "//\t") {

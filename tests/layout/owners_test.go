@@ -10,21 +10,19 @@ import (
 	"testing"
 )
 
-// sharedOwners are the types of package lockd that own files although they are not components.
-var sharedOwners = []string{"Host", "Lister", "Lock", "core", "waiter"}
-
-// filesWithoutOwner are the files of package lockd that are not about a type.
-var filesWithoutOwner = []string{"clock.go", "doc.go", "errors.go"}
-
-// TestFilesAreNamedAfterTheirOwner checks that `ls lockd` shows where each component is. No owner's
-// name is the start of another's, so this also leaves each file with at most one owner.
+// TestFilesAreNamedAfterTheirOwner checks that `ls lockd` and `ls fs` show where each component is.
 func TestFilesAreNamedAfterTheirOwner(t *testing.T) {
-	p := loadPackage(t, "lockd")
-	owners := slices.AppendSeq(slices.Clone(sharedOwners), maps.Keys(components))
+	for _, layout := range componentLayouts {
+		t.Run(layout.dir, func(t *testing.T) { layout.checkFileNames(t, loadPackage(t, layout.dir)) })
+	}
+}
+
+func (l *componentLayout) checkFileNames(t *testing.T, p *typedPackage) {
+	owners := slices.AppendSeq(slices.Clone(l.fileOwners), maps.Keys(l.components))
 	for _, owner := range owners {
 		got := filepath.Base(p.fset.Position(p.Scope().Lookup(owner).Pos()).Filename)
 		if want := snakeCase(owner) + ".go"; got != want {
-			t.Errorf("%s is declared in lockd/%s; move it to %s", owner, got, want)
+			t.Errorf("%s is declared in %s/%s; move it to %s", owner, l.dir, got, want)
 		}
 	}
 
@@ -36,7 +34,7 @@ func TestFilesAreNamedAfterTheirOwner(t *testing.T) {
 
 		for _, decl := range file.Decls {
 			owner := p.receiverOf(decl)
-			if component := componentOf(owner); component != "" {
+			if component := l.componentOf(owner); component != "" && !slices.Contains(owners, owner) {
 				owner = component
 			}
 			if slices.Contains(owners, owner) && !isNamedAfter(owner) {
@@ -45,8 +43,8 @@ func TestFilesAreNamedAfterTheirOwner(t *testing.T) {
 		}
 
 		namesakes := slices.Concat(owners, declaredTypes(file))
-		if !slices.ContainsFunc(namesakes, isNamedAfter) && !slices.Contains(filesWithoutOwner, name) {
-			t.Errorf("lockd/%s is named after neither its owner nor a type that it declares", name)
+		if !slices.ContainsFunc(namesakes, isNamedAfter) && !slices.Contains(l.filesWithoutOwner, name) {
+			t.Errorf("%s/%s is named after neither its owner nor a type that it declares", l.dir, name)
 		}
 	}
 }
