@@ -2,6 +2,8 @@ package upgrade
 
 import (
 	"fmt"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -70,5 +72,60 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	holder.MustRun("exec 9>&-")
 	if r := waiter.Wait(); r.Code != 0 || strings.TrimSpace(r.Out) != "last" {
 		t.Errorf("the waiting process exits with %d: %s", r.Code, r.Out)
+	}
+}
+
+// TestVersionsTakeOverFromEachOtherUnderLoad reloads each host back and forth between the last
+// release and the current version, while a shell on every host increments one counter and another
+// reads it without a lock. No call may fail, and no increment may be lost.
+func TestVersionsTakeOverFromEachOtherUnderLoad(t *testing.T) {
+	t.Parallel()
+	old := released.Last.BuildProgram(t)
+	// A reload must finish within a quarter of the session TTL, and this machine is saturated.
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, TTL: harness.LongTTL})
+	startRelease(t, c, released.Last)
+
+	stop := filepath.Join(t.TempDir(), "stop")
+	observer := c.Hosts[0].Shell(t)
+	observer.MustRun("echo 0 > $M/counter")
+	const increment = `{ n=$(cat <&8) && $BIN value 8 --set $((n + 1)); } 8<>$M/counter`
+	const read = `grep -qx '[0-9]\+' $M/counter`
+	repeat := func(d *harness.Daemon, step string) *harness.Pending {
+		const loop = `(count=0; until [ -e %s ]; do %s || exit; count=$((count + 1)); done; echo $count)`
+		return d.Shell(t).Start(fmt.Sprintf(loop, stop, step))
+	}
+	var writers, readers []*harness.Pending
+	for _, d := range c.Hosts {
+		writers = append(writers, repeat(d, increment))
+		readers = append(readers, repeat(d, read))
+	}
+
+	for _, program := range []string{"", old, "", old} {
+		for _, d := range c.Hosts {
+			observer.MustRun("before=$(cat $M/counter)")
+			observer.WaitUntil(`[ "$(cat $M/counter)" -gt $((before + 2)) ]`)
+			d.SetProgram(program)
+			d.TakeOver()
+		}
+	}
+
+	observer.MustRun("touch " + stop)
+	total := func(loops []*harness.Pending) (sum int) {
+		for _, loop := range loops {
+			r := loop.Wait()
+			count, err := strconv.Atoi(strings.TrimSpace(r.Out))
+			if r.Code != 0 || err != nil {
+				t.Fatalf("a loop exits with %d: %s", r.Code, r.Out)
+			}
+			sum += count
+		}
+		return sum
+	}
+	if total(readers) == 0 {
+		t.Error("the readers have read nothing")
+	}
+	want := strconv.Itoa(total(writers))
+	if got := strings.TrimSpace(observer.MustRun("cat $M/counter")); got != want {
+		t.Errorf("counter = %s after %s increments", got, want)
 	}
 }
