@@ -156,7 +156,7 @@ func (t *channels) openRequests(in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut)
 			return fuse.EAGAIN
 		}
 		// Add the descriptor first, because the OPEN must not fail once the request was made.
-		st := t.addUnflushedFile(in, newGeneratedFile(t.freshness, &virtualfile.Text{}), out)
+		st := t.addUnflushedFile(in, newGeneratedFile(t.core, t.freshness, &virtualfile.Text{}), out)
 		if st == fuse.OK {
 			ch.handleLine(c, requestline.Line{Text: []byte(a.target.name)})
 		}

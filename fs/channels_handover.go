@@ -34,7 +34,9 @@ func (t *channels) importRequestFile(x *RequestsHandover, uid uint32) *requestFi
 	return r
 }
 
-// importFrom must follow rejoinFeed, so that a loss still precedes the answer that it caused.
+// importFrom restores the channels, and then all background opens, because some of those wait in a
+// channel's lane. It must follow rejoinFeed, so that a loss still precedes the answer that it
+// caused.
 func (t *channels) importFrom(h *Handover) {
 	for _, x := range h.Files {
 		if x.Feed != nil {
@@ -48,6 +50,7 @@ func (t *channels) importFrom(h *Handover) {
 			t.handles.get(x.ID).(*requestFile).channel = ch
 		}
 	}
+	t.backgroundOpens.importFrom(h, t.laneOf)
 }
 
 func (t *channels) importChannel(file *feed.Feed, x FileHandover) {

@@ -21,7 +21,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// core is what all components of a mount share. It does not lead back to the [FS]. Each of its
+// core is what all components of a mount share. Neither it nor they use the [FS]. Each of its
 // tables has a mutex of its own, and the other fields do not change while the mount is served.
 type core struct {
 	options     Options // as passed to New

@@ -33,7 +33,6 @@ func (f *FS) importState(h *Handover) {
 	f.importFiles(h)
 
 	f.channels.importFrom(h)
-	f.backgroundOpens.importFrom(h, f.channels.laneOf)
 	f.writer.importFrom(h)
 	f.mappings.importFrom(h)
 	f.unlinked.importFrom(h)

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/lockfs/lockfs/fs/internal/follow"
-	"github.com/lockfs/lockfs/fs/internal/member"
 	"github.com/lockfs/lockfs/fs/internal/pages"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
@@ -267,10 +266,10 @@ func (f *FS) connectOpeners() {
 		freshness: &f.freshness,
 		inspector: &f.inspector,
 		locks:     &f.locks,
+		nameRules: &f.nameRules,
 
 		noticeSource: virtualfile.NoticeSource{Host: f.host, Permissions: &f.permissions, Waker: kernelNotifier{f.core}},
 		followers:    follow.Source{Host: f.host, Hub: &f.hostMounts.followers, Waker: kernelNotifier{f.core}},
-		members:      member.Source{Host: f.host, Permissions: &f.permissions, Context: f.ctx, CheckCreation: f.nameRules.checkCreation},
 	}
 
 	f.directories = directories{

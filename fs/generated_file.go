@@ -15,12 +15,13 @@ import (
 // A generatedFile is an open file whose contents the daemon generates: a file below .lockfs, or an
 // alias such as name@events or name@token.
 type generatedFile struct {
+	mount     *core
 	freshness *freshness
 	contents  virtualfile.File
 }
 
-func newGeneratedFile(fr *freshness, contents virtualfile.File) *generatedFile {
-	return &generatedFile{freshness: fr, contents: contents}
+func newGeneratedFile(mount *core, fr *freshness, contents virtualfile.File) *generatedFile {
+	return &generatedFile{mount: mount, freshness: fr, contents: contents}
 }
 
 // read refuses to fill the page cache, which would truncate the contents to the size that stat(2)
@@ -29,7 +30,7 @@ func (g *generatedFile) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte
 	if isPageRead(in) {
 		return 0, fuse.EINVAL
 	}
-	n, errno := g.contents.Read(g.freshness.call(&in.InHeader, cancel), in.Offset, buf)
+	n, errno := g.contents.Read(g.mount.call(&in.InHeader, cancel), in.Offset, buf)
 	g.freshness.awaitInvalidations(&in.InHeader, cancel)
 	return n, fuse.Status(errno)
 }
@@ -83,7 +84,7 @@ func (g *generatedFile) rejoinFeed(x *FileHandover) {
 		feedID, tag = x.Follow.FeedID, x.Follow.Tag
 	}
 	if stream, ok := g.contents.(feedStream); ok && feedID != 0 {
-		stream.JoinFeed(g.freshness.findFeed(x.UID, feedID), tag)
+		stream.JoinFeed(g.mount.findFeed(x.UID, feedID), tag)
 	}
 }
 

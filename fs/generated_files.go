@@ -23,15 +23,15 @@ type generatedFiles struct {
 	freshness *freshness
 	inspector *lockInspector
 	locks     *fileLocks
+	nameRules *nameRules
 
 	noticeSource virtualfile.NoticeSource
-	members      member.Source
 	followers    follow.Source
 }
 
 // reply completes the OPEN of a file with the given contents.
 func (gf *generatedFiles) reply(in *fuse.OpenIn, contents virtualfile.File, out *fuse.OpenOut) fuse.Status {
-	return gf.addUnflushedFile(in, newGeneratedFile(gf.freshness, contents), out)
+	return gf.addUnflushedFile(in, newGeneratedFile(gf.core, gf.freshness, contents), out)
 }
 
 // openControlFile handles the OPEN of a file below .lockfs.
@@ -175,10 +175,14 @@ func (gf *generatedFiles) openMember(in *fuse.OpenIn, a aliasNode, out *fuse.Ope
 	case gf.host.CheckLease() != nil:
 		return fuse.EIO
 	}
-	file := gf.members.Open(member.Target{Dir: a.target.dir, Name: a.target.name, ID: a.MemberID, UID: in.Uid})
+	file := gf.memberSource().Open(member.Target{Dir: a.target.dir, Name: a.target.name, ID: a.MemberID, UID: in.Uid})
 	// A stream has no offset, which would otherwise grow past RLIMIT_FSIZE.
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_STREAM | fuse.FOPEN_NOFLUSH
 	return gf.addFile(in, gf.newMemberFile(file), out)
+}
+
+func (gf *generatedFiles) memberSource() *member.Source {
+	return &member.Source{Host: gf.host, Permissions: &gf.permissions, Context: gf.ctx, CheckCreation: gf.nameRules.checkCreation}
 }
 
 func (gf *generatedFiles) newMemberFile(registration *member.File) *memberFile {
@@ -202,11 +206,11 @@ func (gf *generatedFiles) importFrom(h *Handover) {
 }
 
 func (gf *generatedFiles) importMember(x *member.Handover) *memberFile {
-	return gf.newMemberFile(gf.members.Import(x))
+	return gf.newMemberFile(gf.memberSource().Import(x))
 }
 
 func (gf *generatedFiles) importFile(x FileHandover) *generatedFile {
-	return newGeneratedFile(gf.freshness, gf.importContents(x))
+	return newGeneratedFile(gf.core, gf.freshness, gf.importContents(x))
 }
 
 func (gf *generatedFiles) importContents(x FileHandover) virtualfile.File {

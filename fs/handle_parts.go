@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// handleParts are the components that an open handle calls. Only the handle's own methods use them,
-// so a component that gets a handle cannot reach others through it.
+// handleParts are the components that an open handle calls. Only the handle's own methods use these
+// pointers, so a component that gets a handle can ask only for what those methods offer.
 type handleParts struct {
 	*core
 	emptyFiles   *emptyFiles

@@ -64,7 +64,8 @@ func (l *componentLayout) checkUses(t *testing.T, p *typedPackage) {
 					}
 				case ast.Expr:
 					isWhole := p.nameOf(p.info.TypeOf(node)) == l.whole
-					if isWhole && l.componentOf(receiver) != "" {
+					isWalledIn := l.componentOf(receiver) != "" || slices.Contains(l.shared, receiver)
+					if isWhole && isWalledIn {
 						t.Errorf("%s: %s uses the %s without an interface", p.fset.Position(node.Pos()), receiver, l.whole)
 					}
 				}
