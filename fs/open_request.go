@@ -50,6 +50,8 @@ func (o openRequest) lockRequest(isTryLock bool) lockd.Request {
 	return r
 }
 
+// purpose tells the host what an open requests its lock for, which decides whether `lockfs drain`
+// serves it.
 func (o openRequest) purpose() lockd.Purpose {
 	// These are the options of a leader in the manual's protocol.md.
 	hasLeaderGrace := o.grace == ioc.LeaderGrace || o.grace > lockd.NoticeGrace
