@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 func leaveCommand() *cobra.Command {
@@ -120,21 +121,9 @@ func leaveSelf(d *foundDaemon, status control.Fields) error {
 	if _, err := d.command("leave", "leave"); err != nil {
 		return err
 	}
-	if daemon >= 0 && !awaitExit(daemon, 30*time.Second) {
+	if daemon >= 0 && !process.AwaitExit(daemon, 30*time.Second) {
 		return &exit.Error{Op: "leave", What: "this host left its cluster, but the daemon has not exited", Do: "see the daemon's log",
 			Code: exit.Software}
 	}
 	return nil
-}
-
-// awaitExit waits until a process, identified by its pidfd, exits. It returns false on timeout.
-func awaitExit(pidfd int, limit time.Duration) bool {
-	for end := time.Now().Add(limit); ; {
-		fds := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}
-		n, err := unix.Poll(fds, int(max(0, time.Until(end)).Milliseconds()))
-		if err == unix.EINTR {
-			continue
-		}
-		return n > 0
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // systemd waits for a service's main process to exit only if that process was its direct child when
@@ -100,19 +101,8 @@ func dismissLauncher(pid int) error {
 // killUnlessExited gives a process, identified by its pidfd, the given time to exit. It kills the
 // process if it is still running then.
 func killUnlessExited(pidfd int, patience time.Duration) {
-	if !awaitExit(pidfd, patience) {
+	if !process.AwaitExit(pidfd, patience) {
 		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have just exited
-	}
-}
-
-// awaitExit reports whether a process, identified by its pidfd, exits within the time limit. A
-// negative limit means no timeout.
-func awaitExit(pidfd int, limit time.Duration) bool {
-	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(limit.Milliseconds()))
-		if !errors.Is(err, unix.EINTR) {
-			return n > 0
-		}
 	}
 }
 
@@ -134,7 +124,7 @@ func signalAndWait(pid int, sig unix.Signal) error {
 		err = unix.PidfdSendSignal(fd, sig, nil, 0)
 	}
 	if err == nil {
-		awaitExit(fd, -time.Second)
+		process.AwaitExit(fd, -time.Second)
 	}
 	if err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("terminate process %d: %w", pid, err)

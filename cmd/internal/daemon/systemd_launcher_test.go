@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // A new daemon that does not exit in time must be killed, and must then count as exited even before
@@ -24,7 +26,7 @@ func TestHungSuccessorIsKilled(t *testing.T) {
 		t.Error("hasExited = true for a running process")
 	}
 	killUnlessExited(pidfd, 0)
-	if !awaitExit(pidfd, successorExitTimeout) || !hasExited(next.Process.Pid) {
+	if !process.AwaitExit(pidfd, successorExitTimeout) || !hasExited(next.Process.Pid) {
 		t.Error("the process is still running after killUnlessExited")
 	}
 }
