@@ -33,9 +33,9 @@ func (d *daemon) watchMounts() <-chan error {
 // noQuorumTimeout limits how long a host without a quorum tries to close its session.
 const noQuorumTimeout = time.Second
 
-// stop stops the components in the reverse of the order in which they were started. It refuses new
-// requests, and lets processes release their locks until the --drain timeout passes or the hurry
-// channel is closed. It then unmounts, closes the session and closes the log.
+// stop refuses new requests, and lets processes release their locks until the --drain timeout
+// passes or the hurry channel is closed. It then unmounts, closes the session and the log, and
+// waits for the guards.
 func (d *daemon) stop(hurry <-chan struct{}) error {
 	var errs []error
 	if d.host != nil {
@@ -68,12 +68,12 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 		errs = append(errs, err)
 	}
 
-	if d.fence != nil {
-		d.fence.Close()
-	}
 	errs = append(errs, d.closeHTTP())
 	if d.node != nil {
 		errs = append(errs, d.node.Close())
+	}
+	if d.fence != nil {
+		d.fence.Stop()
 	}
 	return errors.Join(errs...)
 }

@@ -25,12 +25,15 @@ type defaultGuard struct {
 	file   *tableFile
 	table  *fencetable.Table
 
+	finished chan struct{} // closed when a guard has exited after dismiss
+
 	searching sync.Mutex // any user can ask for a search, so only one runs at a time
 
-	mu      sync.Mutex
-	link    int // the socket to the guard process, or -1
-	pid     int // of the guard process, or 0
-	waiting map[*grantRecord]chan struct{}
+	mu          sync.Mutex
+	link        int // the socket to the guard process, or -1
+	pid         int // of the guard process, or 0
+	waiting     map[*grantRecord]chan struct{}
+	isDismissed bool
 }
 
 var _ lockd.DefaultGuard = (*Client)(nil)
@@ -45,7 +48,10 @@ func (c *Client) EnableDefaultFence(sessionTTL time.Duration) error {
 	if err != nil {
 		return err
 	}
-	g := &defaultGuard{config: c.config, log: c.config.Logger, file: file, table: shared, link: -1, waiting: map[*grantRecord]chan struct{}{}}
+	g := &defaultGuard{
+		config: c.config, log: c.config.Logger, file: file, table: shared,
+		finished: make(chan struct{}), link: -1, waiting: map[*grantRecord]chan struct{}{},
+	}
 	g.table.SessionTTL.Store(int64(sessionTTL))
 	c.defaultGuard = g
 	return nil
@@ -79,7 +85,7 @@ func (c *Client) AwaitIdle(grant *grantRecord) <-chan struct{} {
 }
 
 // start starts the guard process, and replaces it whenever it is killed or stopped. The guard exits
-// by itself after this process.
+// by itself after dismiss, or after this process.
 func (g *defaultGuard) start(host string) {
 	g.file.retireOthers()
 	g.file.publish(host)
@@ -90,11 +96,30 @@ func (g *defaultGuard) start(host string) {
 			if err == nil {
 				err = g.supervise(process)
 			}
+			if err == nil {
+				close(g.finished)
+				return
+			}
 			g.log.Error("the guard of the default fence has failed, and is being replaced", "err", err)
 			time.Sleep(reconnectPause - time.Since(began))
 			process, err = g.startProcess(host)
 		}
 	}()
+}
+
+// dismiss tells the guard that this daemon has ended, and waits up to the limit for it to exit.
+func (g *defaultGuard) dismiss(limit time.Duration) {
+	g.mu.Lock()
+	g.isDismissed = true
+	err := unix.Shutdown(g.link, unix.SHUT_WR)
+	g.mu.Unlock()
+	if err != nil { // no guard is running
+		return
+	}
+	select {
+	case <-g.finished:
+	case <-time.After(limit):
+	}
 }
 
 func (g *defaultGuard) startProcess(host string) (*os.Process, error) {
@@ -120,7 +145,8 @@ func (g *defaultGuard) startProcess(host string) (*os.Process, error) {
 	return process, nil
 }
 
-// supervise handles the guard's wakeups until the guard has exited, and returns how it did.
+// supervise handles the guard's wakeups until the guard has exited. It returns an error unless
+// the guard was dismissed and has finished its work.
 func (g *defaultGuard) supervise(process *os.Process) error {
 	go func() {
 		var info unix.Siginfo
@@ -142,11 +168,15 @@ func (g *defaultGuard) supervise(process *os.Process) error {
 	unix.Close(g.link)
 	g.link = -1
 	g.pid = 0
+	isDismissed := g.isDismissed
 	g.mu.Unlock()
 
 	state, err := process.Wait()
 	if err != nil {
 		return err
+	}
+	if isDismissed && state.Success() {
+		return nil
 	}
 	return fmt.Errorf("process %d: %v", process.Pid, state)
 }

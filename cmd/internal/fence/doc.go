@@ -13,7 +13,7 @@
 //   - the default fence, which has a guard of its own: default_guard.go, table_file.go, table_name.go
 //   - whom it would terminate: victims.go
 //   - the standby, which runs that guard if the daemon's container crashes: standby*.go
-//   - reloads: handover.go
+//   - reloads: handover.go; the end of the guards when the daemon stops: stop.go
 //   - which fences this host supports: capability.go, status.go
 //   - the cgroups and commands configured for fenced paths: writers.go
 package fence

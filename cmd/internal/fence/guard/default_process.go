@@ -27,7 +27,7 @@ type DefaultOptions struct {
 	TablePath string // removed once nobody needs it; empty if the fence table has no name
 
 	// Link is one end of a socket pair. A byte from the daemon says that a grant is due, and one from
-	// the guard that it has finished with a grant. EOF tells the guard that the daemon has exited.
+	// the guard that it has finished with a grant. EOF tells the guard that the daemon has ended.
 	Link *os.File
 }
 
