@@ -79,9 +79,13 @@ func TestAborterExitsWithDaemon(t *testing.T) {
 			}
 
 			// Other descriptors may be inherited from the process that started the test.
-			descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+			descriptors, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+			if err != nil {
+				t.Fatal(err)
+			}
 			for _, fd := range descriptors {
-				if has("fd/"+fd.Name()) == "/dev/fuse" {
+				// The aborter briefly opens a file to set its name, so a descriptor can be gone.
+				if link, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", pid, fd.Name())); link == "/dev/fuse" {
 					t.Error("the aborter has /dev/fuse open")
 				}
 			}
