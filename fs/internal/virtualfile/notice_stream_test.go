@@ -39,6 +39,7 @@ func runWithRig(t *testing.T, test func(r *rig)) {
 			t.Fatal(err)
 		}
 		defer stop()
+		synctest.Wait() // Start can return before the host-joined notice is published
 		noGroups := func(*lockd.Call) ([]uint32, error) { return nil, nil }
 		checker := &permission.Checker{Host: host, Logger: logger, GroupsOf: noGroups}
 		test(&rig{T: t, host: host, source: &NoticeSource{Host: host, Permissions: checker, Waker: noPollers{}}})
