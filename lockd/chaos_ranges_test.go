@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestChaosRanges locks byte ranges from several hosts with unreliable connections. It checks that
@@ -57,7 +58,7 @@ func (c *chaosRanges) run(seed uint64) {
 	c.trouble(seed)
 	close(stop)
 	work.Wait()
-	time.Sleep(5 * time.Second)
+	faketime.Sleep(5 * time.Second)
 	v := c.log.View()
 	for x := range v.Ranges(c.file) {
 		c.Errorf("range still locked at the end: %+v", x)

@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/support/effort"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // seedOf returns the random seed for one round of a test.
@@ -123,7 +124,7 @@ func (c *chaos) trouble(seed uint64) {
 		m.SetOutcomeFunc(nil)
 		m.SetDelay(0)
 	}
-	time.Sleep(10 * time.Second)
+	faketime.Sleep(10 * time.Second)
 }
 
 func running(stop chan struct{}) bool {

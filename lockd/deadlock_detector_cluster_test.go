@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // many is a test cluster of several hosts, each with its own fake processes. A process counts as
@@ -54,14 +55,14 @@ func (m *many) has(host int, pid uint32, ino uint64, mode queue.Mode) *lockd.Loc
 
 // requestFrom requests a lock in a goroutine, for a process on the given host.
 func (m *many) requestFrom(host int, pid uint32, req lockd.Request) *pendingCall {
-	time.Sleep(time.Millisecond) // give every wait a different age
+	faketime.Sleep(time.Millisecond) // give every wait a different age
 	l := &lockd.Lock{Listener: &recorder{}}
 	return m.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error { return m.hosts[host].Lock(c, l, req) })
 }
 
 // convertFrom converts a lock in a goroutine, for a process on the given host.
 func (m *many) convertFrom(host int, pid uint32, l *lockd.Lock, mode queue.Mode) *pendingCall {
-	time.Sleep(time.Millisecond)
+	faketime.Sleep(time.Millisecond)
 	return m.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error {
 		return m.hosts[host].Convert(c, l, lockd.Request{Mode: mode})
 	})
@@ -69,7 +70,7 @@ func (m *many) convertFrom(host int, pid uint32, l *lockd.Lock, mode queue.Mode)
 
 // lockRangeFrom requests a byte range in a goroutine, for a process on the given host.
 func (m *many) lockRangeFrom(host int, pid uint32, ino uint64) *pendingCall {
-	time.Sleep(time.Millisecond)
+	faketime.Sleep(time.Millisecond)
 	return m.callAsync(pid, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 		_, err := m.hosts[host].LockRange(c, ino, lockd.Range{Owner: uint64(pid), Write: true, Start: 0, End: 9, PID: pid}, true)
 		return err
@@ -81,7 +82,7 @@ func (m *many) lockRangeFrom(host int, pid uint32, ino uint64) *pendingCall {
 func (m *many) oneVictim(all ...*pendingCall) (victim *pendingCall, others []*pendingCall) {
 	m.Helper()
 	for range 40 {
-		time.Sleep(25 * time.Millisecond)
+		faketime.Sleep(25 * time.Millisecond)
 		for i, a := range all {
 			select {
 			case <-a.done:
@@ -100,7 +101,7 @@ func (m *many) oneVictim(all ...*pendingCall) (victim *pendingCall, others []*pe
 // stands fails the test unless all of the requests are still waiting after a minute.
 func (m *many) stands(all ...*pendingCall) {
 	m.Helper()
-	time.Sleep(time.Minute)
+	faketime.Sleep(time.Minute)
 	for _, a := range all {
 		a.mustWait()
 	}
@@ -352,7 +353,7 @@ func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.has(1, 3, b, queue.EX)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		m.procs[0].set(func(p *processes) {
 			p.gone[7], p.heirs[1], p.child[1] = true, []uint32{2}, 2
 		})
@@ -376,7 +377,7 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 			m.has(i, thread, ino, queue.EX)
 			m.procs[i].set(func(p *processes) { p.gone[thread] = true })
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		x := m.requestFrom(0, 1, lockd.Request{Ino: inos[1], Mode: queue.EX}).mustWait()
 		y := m.requestFrom(1, 2, lockd.Request{Ino: inos[0], Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
@@ -402,12 +403,12 @@ func TestReaderOvertakesToBreakACycle(t *testing.T) {
 				held := m.has(on[0], 1, a, queue.PR)
 				other := m.has(on[2], 3, b, queue.EX)
 				x := m.requestFrom(on[1], 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				y := m.callAsync(3, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 					c.ExpectsLocalFS = true
 					return m.hosts[on[2]].Lock(c, l, lockd.Request{Ino: a, Mode: queue.PR})
 				})
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				y.mustWait()
 				z := m.requestFrom(on[0], 1, lockd.Request{Ino: b, Mode: queue.EX})
 				y.mustEnd(nil)
@@ -438,7 +439,7 @@ func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 				x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 				y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				if lets {
-					time.Sleep(2 * time.Second)
+					faketime.Sleep(2 * time.Second)
 					m.hosts[0].Release(held)
 					y.mustEnd(nil)
 					m.stands(x)
@@ -469,7 +470,7 @@ func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 		m.has(1, 2, b, queue.EX)
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		x.mustWait()
 		y.mustWait()
 		z := m.requestFrom(0, 3, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
@@ -491,7 +492,7 @@ func TestQueueOfTimeoutsCausesFewSuspicions(t *testing.T) {
 		}
 		m.requestFrom(0, 2, lockd.Request{Ino: a, Mode: queue.PR})
 		last := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX})
-		time.Sleep(3 * time.Second)
+		faketime.Sleep(3 * time.Second)
 		last.mustWait()
 		if n := len(m.hosts[0].View().Suspicions()); n == 0 || n > 24 {
 			t.Errorf("%d suspicions, want 1 to 24", n)
@@ -507,12 +508,12 @@ func TestSuspicionLastsWhileAHostIsPartitioned(t *testing.T) {
 		m.has(0, 1, a, queue.EX)
 		m.has(1, 2, b, queue.EX)
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		m.links[1].SetDeliveryPaused(true)
 		m.links[1].SetPartitioned(true)
 		session := m.hosts[1].Session()
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		x.mustWait()
 		if n := len(m.hosts[0].View().Suspicions()); n != 1 {
 			t.Errorf("suspicions during the partition = %d, want 1", n)
@@ -541,12 +542,12 @@ func TestDeadlockAfterSnapshot(t *testing.T) {
 				y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				if asked {
 					m.links[1].SetDeliveryPaused(true)
-					time.Sleep(time.Second)
+					faketime.Sleep(time.Second)
 					y.mustWait()
 				} else {
 					m.links[1].SetDelay(100 * time.Millisecond)
 					for len(m.hosts[0].View().Deadlocks()) == 0 {
-						time.Sleep(time.Millisecond)
+						faketime.Sleep(time.Millisecond)
 					}
 					y.mustWait()
 				}
@@ -581,7 +582,7 @@ func TestReportsEndWithSession(t *testing.T) {
 		a := m.make("/a")
 		m.has(0, 1, a, queue.EX)
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		count := func() (held, waits int) {
 			for r := range m.hosts[0].View().Reports(a) {
 				if r.IsWait() {
@@ -596,19 +597,19 @@ func TestReportsEndWithSession(t *testing.T) {
 			t.Fatalf("reported %d locks and %d waits, want 1 and 1", held, waits)
 		}
 		m.log.EndSession(m.hosts[1].Session())
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		y.mustWait()
 		if held, waits := count(); held != 1 || waits != 1 {
 			t.Errorf("in the next session: reported %d locks and %d waits, want 1 and 1", held, waits)
 		}
 		m.log.EndSession(m.hosts[0].Session())
 		y.mustEnd(nil)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if held, waits := count(); held != 1 || waits != 0 {
 			t.Errorf("after the grant: reported %d locks and %d waits, want 1 and 0", held, waits)
 		}
 		m.hosts[1].Release(y.l)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if held, waits := count(); held != 0 || waits != 0 {
 			t.Errorf("after the release: reported %d locks and %d waits, want none", held, waits)
 		}
@@ -620,12 +621,12 @@ func TestReportsEndWithSession(t *testing.T) {
 func TestLocksAreListedRemotelyWithin200ms(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")
-		time.Sleep(time.Minute) // let the hosts become idle
+		faketime.Sleep(time.Minute) // let the hosts become idle
 		for range 20 {
-			time.Sleep(7 * time.Millisecond)
+			faketime.Sleep(7 * time.Millisecond)
 			l := m.has(0, 1, a, queue.PW)
 			x := m.requestFrom(0, 2, lockd.Request{Ino: a, Mode: queue.PR}).mustWait()
-			time.Sleep(200 * time.Millisecond)
+			faketime.Sleep(200 * time.Millisecond)
 			list := m.hosts[1].Locks(a)
 			if len(list) != 2 || list[0].Mode != queue.PW || list[0].PID != 1 || list[1].Wanted != queue.PR || list[1].PID != 2 {
 				t.Fatalf("remote listing = %+v, want a PW holder and a PR waiter", list)
@@ -634,18 +635,18 @@ func TestLocksAreListedRemotelyWithin200ms(t *testing.T) {
 				t.Fatal(err)
 			}
 			x.mustEnd(nil)
-			time.Sleep(200 * time.Millisecond)
+			faketime.Sleep(200 * time.Millisecond)
 			list = m.hosts[1].Locks(a)
 			if len(list) != 2 || list[0].Wanted != queue.None || list[1].Wanted != queue.None {
 				t.Fatalf("remote listing after the conversion = %+v, want two holders", list)
 			}
 			m.hosts[0].Release(l)
 			m.hosts[0].Release(x.l)
-			time.Sleep(200 * time.Millisecond)
+			faketime.Sleep(200 * time.Millisecond)
 			if list := m.hosts[1].Locks(a); len(list) != 0 {
 				t.Fatalf("remote listing after the release = %+v, want none", list)
 			}
-			time.Sleep(3 * time.Second)
+			faketime.Sleep(3 * time.Second)
 		}
 	})
 }
@@ -666,16 +667,16 @@ func TestDeadlockMissingFromSnapshotIsFoundAgain(t *testing.T) {
 		victim := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		m.links[1].SetDelay(100 * time.Millisecond)
 		for len(m.hosts[0].View().Deadlocks()) == 0 {
-			time.Sleep(time.Millisecond)
+			faketime.Sleep(time.Millisecond)
 		}
 		m.links[1].SetDeliveryPaused(true)
 		for i := range files {
 			m.requestFrom(0, uint32(100+i), lockd.Request{Ino: files[i^1], Mode: queue.EX})
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		m.links[1].SetDelay(0)
 		m.links[1].Restore()
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		select {
 		case <-victim.done:
 			victim.mustEnd(lockd.ErrDeadlock)

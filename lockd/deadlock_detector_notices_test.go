@@ -8,6 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestEachStreamOfACycleGetsOneDeadlockNotice(t *testing.T) {
@@ -26,9 +27,9 @@ func TestEachStreamOfACycleGetsOneDeadlockNotice(t *testing.T) {
 		first := r.lock(a, queue.EX, 1)
 		r.lock(b, queue.EX, 2)
 		survivor := r.request(2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		victim := r.request(1, lockd.Request{Ino: b, Mode: queue.EX})
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		victim.mustEnd(lockd.ErrDeadlock)
 		r.h.Release(first)
 		survivor.mustEnd(nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestOtherNamespaceWaitTimesOut checks that a request fails with ErrDeadlock after
@@ -36,7 +37,7 @@ func TestOtherNamespaceDeadlockHasOneVictim(t *testing.T) {
 		a, b := r.make("/a"), r.make("/b")
 		first, second := r.lock(a, queue.EX, 0), r.lock(b, queue.EX, 0)
 		x := r.request(0, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		y := r.request(0, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		x.mustEnd(lockd.ErrDeadlock)
 		y.mustWait()
@@ -67,7 +68,7 @@ func TestOtherNamespaceWaitsWithoutDeadlockContinue(t *testing.T) {
 				ino := r.make("/a")
 				l := r.lock(ino, queue.EX, test.holder)
 				w := r.request(test.waiter, lockd.Request{Ino: ino, Mode: queue.EX})
-				time.Sleep(10 * wait)
+				faketime.Sleep(10 * wait)
 				w.mustWait()
 				r.h.Release(l)
 				w.mustEnd(nil)
@@ -83,7 +84,7 @@ func TestOtherNamespaceWaitsWithoutDeadlockContinue(t *testing.T) {
 				queued = append(queued, r.request(0, lockd.Request{Ino: ino, Mode: queue.EX}))
 			}
 			for _, w := range queued {
-				time.Sleep(wait * 3 / 4)
+				faketime.Sleep(wait * 3 / 4)
 				r.h.Release(l)
 				l = w.mustEnd(nil).l
 			}
@@ -107,7 +108,7 @@ func TestOtherNamespaceDeadlockAcrossHosts(t *testing.T) {
 		y := r.callAsync(0, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 			return other.Lock(c, l, lockd.Request{Ino: a, Mode: queue.EX})
 		})
-		time.Sleep(time.Second) // until the locks are reported
+		faketime.Sleep(time.Second) // until the locks are reported
 		r.request(0, lockd.Request{Ino: b, Mode: queue.EX}).mustWait().mustEnd(lockd.ErrDeadlock)
 		r.h.Release(first)
 		y.mustEnd(nil)
@@ -123,7 +124,7 @@ func TestOtherNamespaceProcessesHavePseudoPIDs(t *testing.T) {
 		r.lock(b, queue.EX, 1)
 		w := r.request(0, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		host2, _ := r.start(lockd.Config{Name: "host2"})
-		time.Sleep(200 * time.Millisecond) // until everything is reported
+		faketime.Sleep(200 * time.Millisecond) // until everything is reported
 		for _, h := range []*lockd.Host{r.h, host2} {
 			var names []string
 			for _, l := range h.Locks(a) {

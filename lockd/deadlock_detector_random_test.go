@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // crowd simulates processes on several hosts that lock and release at random, and models what each
@@ -389,7 +390,7 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 			work.Go(func() { c.live(p) })
 		}
 		for end := c.end.Add(10 * time.Second); c.goesOn(end); c.look() {
-			time.Sleep(20 * time.Millisecond)
+			faketime.Sleep(20 * time.Millisecond)
 		}
 		c.mu.Lock()
 		for _, p := range c.people {
@@ -399,7 +400,7 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 		}
 		c.mu.Unlock()
 		work.Wait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if found = c.found; t.Failed() {
 			return
 		}

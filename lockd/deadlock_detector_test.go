@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // converting converts a lock in a goroutine.
@@ -82,7 +83,7 @@ func TestConversionDeadlockOnceAllThreadsWait(t *testing.T) {
 		r.procs.set(func(p *processes) { p.busy[1] = true })
 		r.converting(first, 1, queue.EX, 0).mustWait()
 		b := r.converting(second, 2, queue.EX, 0).mustWait()
-		time.Sleep(3 * time.Second)
+		faketime.Sleep(3 * time.Second)
 		b.mustWait()
 		r.procs.set(func(p *processes) { p.busy[1] = false })
 		start := time.Now()
@@ -101,7 +102,7 @@ func TestNoConversionDeadlockIfAThreadReleases(t *testing.T) {
 		r.procs.set(func(p *processes) { p.busy[1] = true })
 		a := r.converting(first, 1, queue.EX, 0).mustWait()
 		b := r.converting(second, 2, queue.EX, 0).mustWait()
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		close(a.cancel)
 		a.mustEnd(lockd.ErrInterrupted)
 		b.mustWait()
@@ -119,7 +120,7 @@ func TestNegativeDeadlockWaitNeverTimesOut(t *testing.T) {
 		r.procs.set(func(p *processes) { p.busy[1] = true })
 		a := r.converting(first, 1, queue.EX, 0).mustWait()
 		b := r.converting(second, 2, queue.EX, 0).mustWait()
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		a.mustWait()
 		b.mustWait()
 		close(b.cancel)
@@ -135,7 +136,7 @@ func TestNoDlckWt(t *testing.T) {
 		first, second := r.twoShared()
 		a := r.converting(first, 1, queue.EX, queue.NoDlckWt).mustWait()
 		b := r.converting(second, 2, queue.EX, 0).mustWait()
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		a.mustWait()
 		b.mustWait()
 		close(a.cancel)
@@ -213,14 +214,14 @@ func TestSelfDeadlockThreads(t *testing.T) {
 		l := r.lock(ino, queue.EX, 1)
 		r.procs.set(func(p *processes) { p.of[2], p.busy[1] = 1, true })
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		a.mustWait()
 		r.h.Release(l)
 		a.mustEnd(nil)
 		r.h.Release(a.l)
 		l = r.lock(ino, queue.EX, 1)
 		a = r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Hour) // a thread may work under a lock for a long time
+		faketime.Sleep(time.Hour) // a thread may work under a lock for a long time
 		a.mustWait()
 		r.procs.set(func(p *processes) { p.busy[1] = false })
 		start := time.Now()
@@ -241,7 +242,7 @@ func TestNoSelfDeadlockForUnrelatedProcesses(t *testing.T) {
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		// PID 0 stands for a process in another PID namespace.
 		b := r.request(0, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		a.mustWait()
 		b.mustWait()
 		r.h.Release(l)
@@ -270,7 +271,7 @@ func TestWaitingThreadsShareOneProcessCheck(t *testing.T) {
 		for i := range threads {
 			waits = append(waits, r.request(uint32(100+i), lockd.Request{Ino: ino, Mode: queue.PR}))
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.procs.set(func(p *processes) {
 			if p.asked == 0 || p.asked > 8 {
 				t.Errorf("inspected the processes %d times in a second, want about 4", p.asked)
@@ -312,7 +313,7 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 			return r.h.Convert(c, l, lockd.Request{Mode: queue.EX, Wait: time.Minute})
 		}
 		older, younger := r.callAsync(2, a, toEX), r.callAsync(3, b, toEX)
-		time.Sleep(9 * time.Second)
+		faketime.Sleep(9 * time.Second)
 		younger.mustWait().mustEnd(lockd.ErrDeadlock)
 		r.h.Release(b)
 		older.mustEnd(nil)
@@ -337,9 +338,9 @@ func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 		var waits []*pendingCall
 		for i := range uint32(readers) {
 			waits = append(waits, r.converting(&locks[i], i+1, queue.EX, 0))
-			time.Sleep(10 * time.Millisecond)
+			faketime.Sleep(10 * time.Millisecond)
 		}
-		time.Sleep(7 * time.Second)
+		faketime.Sleep(7 * time.Second)
 		denials := 0
 		for _, x := range r.h.View().Suspicions() {
 			denials += len(x.Replies)
@@ -347,7 +348,7 @@ func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 		if n := r.h.Status().Deadlocks; n > 0 || denials == 0 || denials > 32 {
 			t.Errorf("%d victims and %d denials before DeadlockWait, want only a few denials", n, denials)
 		}
-		time.Sleep(6 * time.Second)
+		faketime.Sleep(6 * time.Second)
 		if n := r.h.Status().Deadlocks; n != readers-1 {
 			t.Errorf("%d victims after DeadlockWait, want %d", n, readers-1)
 		}
@@ -365,7 +366,7 @@ func TestProcessWithThreadsHidesNoDeadlockOfOthers(t *testing.T) {
 		r.procs.set(func(p *processes) { p.busy[1] = true })
 		first := r.converting(locks[0], 1, queue.EX, 0).mustWait()
 		second := r.converting(locks[1], 2, queue.EX, 0).mustWait()
-		time.Sleep(time.Second) // until their cycle is denied
+		faketime.Sleep(time.Second) // until their cycle is denied
 		r.h.Release(r.converting(locks[2], 3, queue.EX, 0).mustEnd(lockd.ErrDeadlock).l)
 		close(first.mustWait().cancel)
 		r.h.Release(first.mustEnd(lockd.ErrInterrupted).l)

@@ -33,19 +33,19 @@ func inNewAndRestoredCluster(t *testing.T, test func(*rig)) {
 func TestReloadDoesNotExtendTheLease(t *testing.T) {
 	inNewAndRestoredCluster(t, func(r *rig) {
 		held := r.lock(r.make("/a"), queue.EX, 1)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		r.m.SetPartitioned(true)
 		defer r.m.SetPartitioned(false)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		end := time.Now().Add(r.h.LeaseLeft())
 
 		for range 2 {
-			r.takeOverWithTTL(time.Minute, []*lockd.Lock{held}, func() { time.Sleep(time.Second) })
+			r.takeOverWithTTL(time.Minute, []*lockd.Lock{held}, func() { faketime.Sleep(time.Second) })
 			if got, want := r.h.LeaseLeft(), time.Until(end); got != want || held.Err() != nil {
 				r.Fatalf("lease after a reload = %v, lock error = %v; want %v and none", got, held.Err(), want)
 			}
 		}
-		time.Sleep(time.Until(end))
+		faketime.Sleep(time.Until(end))
 		if r.h.CheckLease() == nil {
 			r.Error("the lease is valid beyond its original end")
 		}
@@ -76,7 +76,7 @@ func TestReloadDoesNotLowerTokens(t *testing.T) {
 		}
 		r.h.Release(held)
 		r.h.Release(lock("after that lock"))
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		r.h.Release(lock("after the cache has expired"))
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // reencode passes x through gob, as a reload does.
@@ -75,7 +76,7 @@ func TestReloadKeepsOrderOfAsyncRequests(t *testing.T) {
 		converting, requested, last := r.lock(ino, queue.PR, 2), new(lockd.Lock), new(lockd.Lock)
 		r.must(r.h.ConvertAsync(call(2), converting, lockd.Request{Mode: queue.EX}))
 		r.must(r.h.LockAsync(call(3), requested, lockd.Request{Ino: ino, Mode: queue.EX}))
-		time.Sleep(time.Millisecond)
+		faketime.Sleep(time.Millisecond)
 		r.must(r.h.LockAsync(call(4), last, lockd.Request{Ino: ino, Mode: queue.EX, Wait: time.Minute}))
 		r.takeOver([]*lockd.Lock{last, requested, converting, held}, func() {})
 		r.mode(held, queue.PR)
@@ -87,7 +88,7 @@ func TestReloadKeepsOrderOfAsyncRequests(t *testing.T) {
 		r.h.Release(converting)
 		synctest.Wait()
 		r.mode(requested, queue.EX)
-		time.Sleep(2 * time.Minute)
+		faketime.Sleep(2 * time.Minute)
 		r.h.Release(requested)
 		synctest.Wait()
 		r.mode(last, queue.None) // it has timed out
@@ -123,11 +124,11 @@ func TestReloadKeepsLocksAndWaits(t *testing.T) {
 		token := heldA.Token()
 		waitsHere := r.request(2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		waitsForB := r.request(3, lockd.Request{Ino: b, Mode: queue.PW}).mustWait()
-		time.Sleep(200 * time.Millisecond) // simultaneous requests of two hosts have no order
+		faketime.Sleep(200 * time.Millisecond) // simultaneous requests of two hosts have no order
 		waitsThere := r.callAsync(8, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 			return other.Lock(c, l, lockd.Request{Ino: b, Mode: queue.EX})
 		}).mustWait()
-		time.Sleep(200 * time.Millisecond) // until the locks and waits are reported
+		faketime.Sleep(200 * time.Millisecond) // until the locks and waits are reported
 
 		var again, againB *pendingCall
 		r.takeOver([]*lockd.Lock{heldA, heldFile}, func() {
@@ -162,7 +163,7 @@ func TestReloadKeepsLocksAndWaits(t *testing.T) {
 		r.h.Release(again.l)
 		r.h.Release(heldFile)
 
-		time.Sleep(time.Minute) // the session is renewed
+		faketime.Sleep(time.Minute) // the session is renewed
 		if r.h.CheckLease() != nil || r.h.Status().Losses != 0 {
 			t.Error("the session was lost")
 		}
@@ -237,7 +238,7 @@ func TestReloadKeepsRequestTimeout(t *testing.T) {
 		request := lockd.Request{Ino: r.make("/a"), Mode: queue.EX, Wait: 4 * time.Second}
 		held := r.lock(request.Ino, queue.EX, 1)
 		former, began := r.request(2, request).mustWait(), time.Now()
-		time.Sleep(3 * time.Second)
+		faketime.Sleep(3 * time.Second)
 		var again *pendingCall
 		r.takeOver([]*lockd.Lock{held}, func() { again = r.request(2, request) })
 		former.interrupted()
@@ -259,7 +260,7 @@ func TestReloadLeavesNoStaleReports(t *testing.T) {
 		r.must(r.h.LockAsync(call(3), requested, lockd.Request{Ino: ino, Mode: queue.EX}))
 		mustHaveReports := func(want int) {
 			t.Helper()
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			if reports := slices.Collect(r.h.View().AllReports()); len(reports) != want {
 				t.Errorf("%d reports, want %d", len(reports), want)
 			}
@@ -283,7 +284,7 @@ func TestReloadWaitsForARenewal(t *testing.T) {
 		}
 		r.must(await(0))
 		r.m.SetPartitioned(true)
-		time.Sleep(4 * time.Second)
+		faketime.Sleep(4 * time.Second)
 		if await(time.Second) == nil {
 			t.Error("a lease that was not renewed counts as fresh")
 		}
@@ -299,9 +300,9 @@ func TestReloadKeepsSessionTTL(t *testing.T) {
 	for _, ttl := range []time.Duration{500 * time.Millisecond, time.Minute} {
 		bubble(t, func(r *rig) {
 			session, opened := r.h.Session(), r.h.SessionTTL()
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			r.takeOverWithTTL(ttl, nil, func() {})
-			time.Sleep(3 * opened)
+			faketime.Sleep(3 * opened)
 			if left := r.h.LeaseLeft(); r.h.Session() != session || left > opened || left < opened/2 {
 				t.Errorf("with %v: session %d has become %d, and %v of %v are left", ttl, session, r.h.Session(), left, opened)
 			}

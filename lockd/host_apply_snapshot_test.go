@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestSnapshotKeepsLocksUnlessSessionEnded checks that a host that restores a snapshot keeps its
@@ -170,7 +171,7 @@ func TestTryLockFailsAfterSkippedRefusal(t *testing.T) {
 		start := time.Now()
 		r.gap(func() {
 			try = r.request(1, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue})
-			time.Sleep(500 * time.Millisecond)
+			faketime.Sleep(500 * time.Millisecond)
 		})
 		try.mustEnd(lockd.ErrBusy)
 		if d := time.Since(start); d > 2*time.Second {
@@ -234,13 +235,13 @@ func TestSnapshotDeliversSkippedSessionOpen(t *testing.T) {
 			t.Fatalf("session = %d, want a new one after %d", second, first)
 		}
 		r.m.SetPartitioned(true)
-		time.Sleep(11 * time.Second)
+		faketime.Sleep(11 * time.Second)
 		if s := r.h.Session(); s != 0 {
 			t.Fatalf("session of a partitioned host = %d, want 0", s)
 		}
 		r.gap(func() {
 			r.m.SetPartitioned(false)
-			time.Sleep(time.Second) // the open is committed, but the host does not see it
+			faketime.Sleep(time.Second) // the open is committed, but the host does not see it
 		})
 		third := r.h.Session()
 		if _, lives := r.log.View().Session(third); third == 0 || third == second || !lives {

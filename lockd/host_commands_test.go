@@ -7,6 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestJobRecordEndsWithItsSession checks that a write of a job's record, an extended attribute, is
@@ -24,11 +25,11 @@ func TestJobRecordEndsWithItsSession(t *testing.T) {
 		r.m.SetPartitioned(true)
 		record, ordinary := set(state.XattrJob), set("user.other")
 		for r.h.Session() != 0 {
-			time.Sleep(10 * time.Millisecond)
+			faketime.Sleep(10 * time.Millisecond)
 		}
 		set(state.XattrJob).mustEnd(lockd.ErrLost)
 		r.m.SetPartitioned(false)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		record.mustEnd(lockd.ErrLost)
 		ordinary.mustEnd(nil)
 		if _, isWritten := r.log.View().Node(ino).Xattr(state.XattrJob); isWritten {

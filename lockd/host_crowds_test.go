@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestValueIsAnnouncedToHoldersAndTheFirstWaiters(t *testing.T) {
@@ -84,7 +85,7 @@ func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 		r.lock(r.make("/d/sub/written"), queue.EX, 3)
 		dir := r.make("/d/")
 		r.must(hosts[1].LockAsync(call(4), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.PR}))
-		time.Sleep(5 * time.Second) // until everything is reported
+		faketime.Sleep(5 * time.Second) // until everything is reported
 		for i, h := range hosts {
 			lister := h.NewLister()
 			if blockedBy, _ := lister.Blockers(&lister.Locks(dir)[0]); len(blockedBy) != 1 || blockedBy[0].PID != 3 {
@@ -108,7 +109,7 @@ func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
 					r.must(r.h.Lock(call(1), &lockd.Lock{Listener: &notices[i]}, lockd.Request{Ino: ino, Mode: mode}))
 				}
 				r.must(hosts[host].LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: r.make(path), Mode: queue.PR}))
-				time.Sleep(time.Second) // until the wait is reported too
+				faketime.Sleep(time.Second) // until the wait is reported too
 				for i := range notices {
 					if got, want := notices[i].kinds(), []string{"", "", "blocking:PR"}[min(i, 2)]; got != want {
 						t.Fatalf("host %d waits for %s: lock %d has the notices %q, want %q", host+1, path, i, got, want)
@@ -239,7 +240,7 @@ func TestHeirIsFoundInACrowd(t *testing.T) {
 		}
 		r.procs.set(func(p *processes) { p.heirs[500] = []uint32{1, firstDetached} })
 		r.must(r.h.LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		try := lockd.Request{Ino: r.make("/d/b"), Mode: queue.PR, Flags: queue.NoQueue}
 		r.request(3, try).mustEnd(lockd.ErrBusy)
 		r.request(1, try).mustEnd(nil)
@@ -255,7 +256,7 @@ func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
 		for i := range uint32(readers) {
 			r.lock(file, queue.PR, 10+i)
 		}
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		before := procs.count.Load()
 		r.must(r.h.LockAsync(call(10), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.EX}))
 		synctest.Wait() // the request searches again once it has the intent on the root

@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // fakeGuard is a Guard that records its calls and lets the test decide when processes die.
@@ -186,12 +187,12 @@ func TestFencedGrantWaitsForTheGuard(t *testing.T) {
 func TestGuardLearnsOfClosesBeforeItKnewTheHolder(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		request := func(l *lockd.Lock) *pendingCall {
-			time.Sleep(time.Millisecond)
+			faketime.Sleep(time.Millisecond)
 			return r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error {
 				return r.h.Lock(c, l, lockd.Request{Ino: r.file, Mode: queue.PR})
 			})
 		}
-		time.Sleep(time.Millisecond)
+		faketime.Sleep(time.Millisecond)
 		before, during := &lockd.Lock{Opened: r.h.Now() - 1}, &lockd.Lock{Opened: r.h.Now()}
 		r.h.NoteHeirClose(before)
 		request(before).mustEnd(nil)
@@ -331,7 +332,7 @@ func TestFencesSurviveAReload(t *testing.T) {
 		r.guardSaw("hold 1 /vms/a kill", "hold 2 /vms/a kill")
 		r.takeOverWithGuard(0, r.g, []*lockd.Lock{fenced, graced}, func() {})
 		r.guardSaw("continue 2 /vms/a kill", "continue 1 /vms/a kill")
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		r.g.set(func() {
 			if left := r.g.leaseEnd - r.h.Now(); left != r.h.LeaseLeft() {
 				t.Errorf("the guard's lease has %v left, want %v as on the host", left, r.h.LeaseLeft())
@@ -353,7 +354,7 @@ func TestHolderIDsAreNotReusedAfterARestart(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		r.lockOnce(r.h, r.file).mustEnd(nil)
 		r.must(r.h.Close())
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		restarted, _ := r.start(lockd.Config{Name: r.h.Name(), Guard: r.g})
 		r.lockOnce(restarted, r.file).mustEnd(nil)
 		if len(r.g.holders) != 2 {

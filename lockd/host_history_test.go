@@ -11,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestHistory checks that a host records the expected lock events, and that queries filter them by
@@ -28,11 +29,11 @@ func TestHistory(t *testing.T) {
 			r.must(r.h.Lock(call(2), l, lockd.Request{Ino: ino, Mode: queue.EX}))
 			r.h.Release(l)
 		}
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		r.must(r.h.Lock(call(3), l, lockd.Request{Ino: ino, Mode: queue.EX}))
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		r.must(r.h.Convert(call(3), l, lockd.Request{Ino: ino, Mode: queue.PR}))
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		locks := r.h.Locks(ino)
 		r.must(r.h.Revoke(nil, &locks[0], "at night"))
 
@@ -88,7 +89,7 @@ func TestOneUserCannotFloodTheHistory(t *testing.T) {
 			}
 			use(0, 2000, r.make(fmt.Sprint("/others/root", second)))
 			use(8, 2001, r.make(fmt.Sprint("/others/user", second)))
-			time.Sleep(2 * time.Second)
+			faketime.Sleep(2 * time.Second)
 		}
 		a, err := r.h.ReadHistory(history.Query{Path: "/others"})
 		r.must(err)

@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 const testKey = 7
@@ -54,7 +55,7 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
-		time.Sleep(time.Second) // until it is reported
+		faketime.Sleep(time.Second) // until it is reported
 		listed := hosts[1].Locks(ino)[0]
 		r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
 		r.mustFail(hosts[1].Revoke(nil, &listed, "why"), lockd.ErrStillHeld)
@@ -72,8 +73,7 @@ func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 		ino := r.make("/a")
 		r.lockWithKey(ino)
 		r.m.SetDeliveryPaused(true)
-		time.Sleep(r.h.SessionTTL())
-		synctest.Wait()
+		faketime.Sleep(r.h.SessionTTL())
 		if _, left, err := r.h.CheckKey(call(1), ino, testKey); err != nil || left != 0 {
 			t.Errorf("CheckKey = %v left, %v; want 0 and nil", left, err)
 		}
@@ -110,8 +110,7 @@ func TestDenyingKeyedLocksInterruptsBlockedCalls(t *testing.T) {
 		synctest.Wait()
 
 		r.h.DenyKeyedLocks()
-		time.Sleep(lockd.KeyCheckTime / 2)
-		synctest.Wait()
+		faketime.Sleep(lockd.KeyCheckTime / 2)
 		for name, result := range results {
 			if len(result) != 2 || <-result == nil || <-result == nil {
 				t.Errorf("%s is still blocked or has succeeded, want two failures", name)
@@ -142,9 +141,9 @@ func TestDenyingKeyedLocksKeepsTheGracePeriodOfFencedHolders(t *testing.T) {
 		l := r.lock(r.file, queue.EX, 1)
 		r.must(r.h.SetGrace(l, 2*time.Second))
 		r.h.DenyKeyedLocks()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.guardSaw("hold 1 /vms/a kill")
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		r.guardSaw("kill 1 /vms/a kill")
 		close(r.g.dead)
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func (r *rig) makeKey(h *lockd.Host, dir uint64, name string) uint64 {
@@ -36,7 +37,7 @@ func TestDistantHostGetsAHotKey(t *testing.T) {
 			passKeyOn := func() {
 				synctest.Wait()
 				hosts[turn].Release(held)
-				time.Sleep(50 * time.Millisecond)
+				faketime.Sleep(50 * time.Millisecond)
 				turn = (turn + 1) % nearHosts
 				held, _, err = lockKey(hosts[turn], 1, dir, "key")
 				r.must(err)
@@ -70,7 +71,7 @@ func TestUnusedReservationLeavesNoFile(t *testing.T) {
 		l, file, err := lockKey(r.h, 1, dir, "key")
 		r.must(err)
 		r.makeKey(hosts[1], dir, "key")
-		time.Sleep(time.Millisecond)
+		faketime.Sleep(time.Millisecond)
 		r.h.Release(l)
 		r.expectFileAfter(500*time.Millisecond, file, true)
 		r.expectFileAfter(5*time.Second, file, false)
@@ -101,7 +102,7 @@ func TestAbandonedKeysAreDeleted(t *testing.T) {
 
 func (r *rig) expectFileAfter(delay time.Duration, ino uint64, want bool) {
 	r.Helper()
-	time.Sleep(delay)
+	faketime.Sleep(delay)
 	if exists := r.log.View().Node(ino) != nil; exists != want {
 		r.Errorf("after %v, the file exists = %v, want %v", delay, exists, want)
 	}

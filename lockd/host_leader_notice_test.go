@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // lead takes a leader's lock on host1.
@@ -58,7 +59,7 @@ func TestSuccessorStartsWhenARevokedLeaderHasStopped(t *testing.T) {
 		start := time.Now()
 		r.revokeFirst(plain)
 		r.expectElapsed("the revocation returned", start, time.Second)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		next.mustWait()
 		r.h.Release(l)
 		next.mustEnd(nil)

@@ -8,6 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // publishWithSkew commits a value as if the host's clock were off by skew.
@@ -56,7 +57,7 @@ func TestAuthorDoesNotDependOnClocks(t *testing.T) {
 			r.h.Release(l)
 
 			l = r.lock(ino, queue.EX, 2)
-			time.Sleep(2 * time.Second)
+			faketime.Sleep(2 * time.Second)
 			r.mustFindAuthor(l, false, r.h, observer)
 			r.h.Release(l)
 		}
@@ -69,10 +70,10 @@ func TestAuthorLastsAsLongAsItsToken(t *testing.T) {
 		l := r.lock(r.make("/a"), queue.EX, 1)
 		r.publishWithSkew(r.h, l, 0)
 		for _, mode := range []queue.Mode{queue.PW, queue.PR} {
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: mode}))
 			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: queue.EX}))
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			r.mustFindAuthor(l, mode == queue.PW, r.h, observer)
 		}
 	})
@@ -102,7 +103,7 @@ func TestAuthorDoesNotDependOnBatches(t *testing.T) {
 		writer, writerLink := r.start(lockd.Config{Name: "host2"})
 		observer, observerLink := r.start(lockd.Config{Name: "host3"})
 		l := r.requestOn(writer, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 
 		writerLink.SetDeliveryPaused(true)
 		go r.publishWithSkew(writer, l, 0)
@@ -141,7 +142,7 @@ func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
 		unknown := r.requestOn(host2, 2, lockd.Request{Ino: r.make("/b"), Mode: queue.EX}).mustEnd(nil).l
 		r.publishWithSkew(host2, known, 0)
 		r.publishWithSkew(host2, unknown, 0)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.mustFindAuthor(known, true, r.h)
 
 		link.SetPartitioned(true)
@@ -149,7 +150,7 @@ func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
 		r.mustFindAuthor(known, true, r.h)
 		r.mustFindAuthor(unknown, false, r.h)
 		link.SetPartitioned(false)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.mustFindAuthor(unknown, true, r.h)
 	})
 }
@@ -159,7 +160,7 @@ func TestLateAnswerOfAWriterServesTheNextCaller(t *testing.T) {
 		host2, link := r.start(lockd.Config{Name: "host2"})
 		l := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
 		r.publishWithSkew(host2, l, 0)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 
 		link.SetDeliveryPaused(true)
 		r.make("/b") // host2 cannot answer until it has this entry
@@ -175,7 +176,7 @@ func TestOnlyASyncCallerAsksAKnownAuthorAgain(t *testing.T) {
 		host2, link := r.start(lockd.Config{Name: "host2"})
 		l := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
 		r.publishWithSkew(host2, l, 0)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.mustFindAuthor(l, true, r.h)
 
 		r.publishWithSkew(host2, l, 0)

@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // mustShowTokens checks the tokens of the holders that the rig's host shows in a status.
@@ -48,7 +49,7 @@ func onHandovers(t *testing.T, test func(h handover)) {
 				if hasValue {
 					r.publishWithSkew(h.host2, h.first, 0)
 				}
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				r.mustShowTokens(h.ino, h.first.Token())
 				test(h)
 			})
@@ -64,10 +65,9 @@ func (h handover) requestOnHost2(pid uint32) *pendingCall {
 // lock again, but has not withdrawn the first leader's report.
 func (h handover) passToThisHost() (second *lockd.Lock, third *pendingCall) {
 	request := h.requestOn(h.h, 2, lockd.Request{Ino: h.ino, Mode: queue.EX})
-	time.Sleep(time.Second)
+	faketime.Sleep(time.Second)
 	third = h.requestOnHost2(3)
-	time.Sleep(time.Second)
-	synctest.Wait() // a tick at this instant would withdraw the report
+	faketime.Sleep(time.Second)
 	h.host2.Release(h.first)
 	second = request.mustEnd(nil).l
 	h.stallHost2()
@@ -83,7 +83,7 @@ func (h handover) stallHost2() {
 func (h handover) resumeHost2() {
 	h.link.SetPartitioned(false)
 	h.link.SetDeliveryPaused(false)
-	time.Sleep(10 * time.Second)
+	faketime.Sleep(10 * time.Second)
 }
 
 // mustHaveLeftoverReport checks that the first leader's report looks current.
@@ -106,7 +106,7 @@ func TestStatusDoesNotReturnToTheLeaderOfAStalledHost(t *testing.T) {
 
 		// Neither a reload nor a long time without a question makes this host forget.
 		h.takeOverWithTTL(time.Hour, nil, func() {})
-		time.Sleep(3 * time.Minute)
+		faketime.Sleep(3 * time.Minute)
 		h.mustShowTokens(h.make("/b"))
 		h.mustHaveLeftoverReport(firstToken)
 		h.mustShowTokens(h.ino)
@@ -141,7 +141,7 @@ func TestStatusKeepsASuccessorThatItsStalledHostHasNotReported(t *testing.T) {
 		h.mustShowTokens(h.ino, second.Token())
 
 		h.stallHost2()
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		h.mustHaveLeftoverReport(firstToken)
 		h.mustFindAuthor(second, true, h.h)
 		h.resumeHost2()
@@ -158,7 +158,7 @@ func TestStatusShowsALeaderAgainThatItHasMissed(t *testing.T) {
 		r.mustShowTokens(ino)
 
 		link.SetPartitioned(false)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		r.mustShowTokens(ino, l.Token())
 		link.SetPartitioned(true)
 		r.mustShowTokens(ino, l.Token())

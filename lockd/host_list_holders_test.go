@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // mustListHolders checks which processes the rig's host lists for a resource, without asking.
@@ -61,11 +62,11 @@ func TestQuestionFindsAnUnreportedHolderThatMustStop(t *testing.T) {
 		r.h.AskForHolders(nil, ino)
 		r.mustListHolders(ino, 1)
 
-		time.Sleep(200 * time.Millisecond) // the report arrives
+		faketime.Sleep(200 * time.Millisecond) // the report arrives
 		r.mustListHolders(ino, 1)
 
 		host2.Release(l)
-		time.Sleep(200 * time.Millisecond) // the report is withdrawn
+		faketime.Sleep(200 * time.Millisecond) // the report is withdrawn
 		r.h.AskForHolders(nil, ino)
 		r.mustListHolders(ino)
 	})
@@ -79,7 +80,7 @@ func TestAnswerGivesWayToTheState(t *testing.T) {
 		second := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.PR}).mustEnd(nil).l
 		r.h.AskForHolders(nil, ino)
 		r.mustListHolders(ino, 1, 2)
-		time.Sleep(200 * time.Millisecond) // the reports arrive
+		faketime.Sleep(200 * time.Millisecond) // the reports arrive
 		r.mustListHolders(ino, 1, 2)
 
 		host2.Release(first)
@@ -100,7 +101,7 @@ func TestSilentHostIsLeftAloneForAWhile(t *testing.T) {
 		r.h.AskForHolders(nil, a)
 		r.mustListHolders(a)
 
-		time.Sleep(6 * time.Second)
+		faketime.Sleep(6 * time.Second)
 		r.requestOn(host2, 2, lockd.Request{Ino: b, Mode: queue.EX}).mustEnd(nil)
 		r.h.AskForHolders(nil, b)
 		r.mustListHolders(b, 2)

@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // A service is a directory with one file, which processes on host2 lock. The rig's host follows it.
@@ -67,7 +68,7 @@ func TestMemberIsFoundBeforeAndAfterItsReport(t *testing.T) {
 	onService(t, func(s *service) {
 		l := s.register(7, 0)
 		s.mustFind(memberOf(l, 7))
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		s.mustFind(memberOf(l, 7))
 	})
 }
@@ -98,7 +99,7 @@ func TestEveryEndOfAMemberHasANoticeAndShowsWithIt(t *testing.T) {
 			onService(t, func(s *service) {
 				s.host2.Release(s.register(6, 0)) // from its second use, the host lock outlasts the member
 				l := s.register(7, test.flags)
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				s.mustFind(memberOf(l, 7))
 				lines(s.stream)
 
@@ -164,7 +165,7 @@ func TestMemberThatEndsDuringASnapshotIsNotListed(t *testing.T) {
 func TestKnownMemberOfAnUnreachableHostSurvivesAReload(t *testing.T) {
 	onService(t, func(s *service) {
 		l := s.register(7, 0)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		s.mustFind(memberOf(l, 7))
 
 		s.link.SetPartitioned(true)
@@ -178,7 +179,7 @@ func TestEndedMemberOfAnUnreachableHostIsNotListed(t *testing.T) {
 	onService(t, func(s *service) {
 		s.host2.Release(s.register(6, 0))
 		l := s.register(7, 0)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		s.mustFind(memberOf(l, 7))
 
 		s.host2.Release(l)

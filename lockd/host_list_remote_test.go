@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // Without a quorum, the state keeps the reports of the session that the host has lost.
@@ -18,11 +18,10 @@ func TestListingAfterLeaseExpiryShowsOwnRequestsOnce(t *testing.T) {
 		other, _ := r.start(lockd.Config{Name: "host2"})
 		holder := r.lock(ino, queue.EX, 1)
 		waiter := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Second) // until both are reported
+		faketime.Sleep(time.Second) // until both are reported
 
 		r.m.SetPartitioned(true)
-		time.Sleep(2 * r.h.SessionTTL())
-		synctest.Wait()
+		faketime.Sleep(2 * r.h.SessionTTL())
 
 		var got []string
 		lister := r.h.NewLister()
@@ -45,7 +44,7 @@ func TestListingAfterLeaseExpiryShowsOwnRequestsOnce(t *testing.T) {
 
 		r.m.SetPartitioned(false)
 		r.h.Release(holder)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		waiter.mustEnd(nil)
 		r.h.Release(waiter.l)
 	})

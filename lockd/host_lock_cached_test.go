@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // A cached lock must be released soon after its last use. If a host fails with a lock cached, other
@@ -30,14 +31,14 @@ func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 			hosts, _ := r.hosts(2)
 			for range c.uses {
 				l := r.lock(ino, c.mode, 1)
-				time.Sleep(c.held)
+				faketime.Sleep(c.held)
 				r.h.Release(l)
 			}
-			time.Sleep(c.kept)
+			faketime.Sleep(c.kept)
 			if r.h.View().HostLock(ino, r.h.Session()) == queue.None {
 				r.Errorf("%+v: the lock is released too early", c)
 			}
-			time.Sleep(c.gone - c.kept)
+			faketime.Sleep(c.gone - c.kept)
 			r.m.SetPartitioned(true)
 			defer r.m.SetPartitioned(false)
 			try := lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}
@@ -59,7 +60,7 @@ func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 		r.h.Release(r.lock(written, queue.EX, 1))
 		for range 13 {
 			r.h.Release(r.lock(read, queue.PR, 1))
-			time.Sleep(100 * time.Millisecond)
+			faketime.Sleep(100 * time.Millisecond)
 		}
 		if mode := r.h.View().HostLock(read, r.h.Session()); mode != queue.PR {
 			r.Errorf("host lock on the frequently read file = %v, want PR", mode)

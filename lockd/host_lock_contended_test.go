@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // hosts starts hosts until there are n, and returns them along with their connections to the log.
@@ -56,7 +57,7 @@ func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 				}()
 			}
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		for range 5 {
 			l, start := new(lockd.Lock), time.Now()
 			if err := hosts[3].Lock(call(100), l, lockd.Request{Ino: dir, Mode: queue.EX, Wait: 20 * time.Second}); err != nil {
@@ -73,7 +74,7 @@ func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 			for i := range rounds {
 				before[i] = rounds[i].Load()
 			}
-			time.Sleep(500 * time.Millisecond)
+			faketime.Sleep(500 * time.Millisecond)
 			for i := range rounds {
 				if rounds[i].Load() == before[i] {
 					t.Errorf("host%d got no lock within 500ms of the directory's release", i+1)
@@ -116,7 +117,7 @@ func TestListingNeverShowsFormerHolder(t *testing.T) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
 		held := r.lock(ino, queue.EX, 1)
-		time.Sleep(time.Second) // until it is reported
+		faketime.Sleep(time.Second) // until it is reported
 		next := r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		if list := hosts[1].Locks(ino); len(list) != 2 {
 			t.Fatalf("listing during the wait = %+v, want a holder and a waiter", list)
@@ -254,7 +255,7 @@ func TestWithoutQuorum(t *testing.T) {
 			_, err := r.h.Execute(nil, appendTo(cold, "x"))
 			return err
 		})
-		time.Sleep(10 * time.Second) // the lease expires, and no new session can be opened
+		faketime.Sleep(10 * time.Second) // the lease expires, and no new session can be opened
 		timed(lockd.ErrBusy, 1100*time.Millisecond, func() error {
 			return r.h.Lock(call(3), new(lockd.Lock), lockd.Request{Ino: warm, Mode: queue.PR, Flags: queue.NoQueue})
 		})
@@ -311,7 +312,7 @@ func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 			return remove("other", false)
 		})
 		_ = other
-		time.Sleep(11 * time.Second)
+		faketime.Sleep(11 * time.Second)
 		timed("rm", nil, 0, soon, func() error { return remove("f", false) })
 		timed("mv over", nil, 0, soon, func() error { return rename("new", "sub") })
 		if hosts[1].CheckLease() == nil {
@@ -340,7 +341,7 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 					if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil {
 						t.Fatal(err)
 					}
-					time.Sleep(time.Duration(n) * 97 * time.Millisecond)
+					faketime.Sleep(time.Duration(n) * 97 * time.Millisecond)
 					cut(links[0])
 					begin := time.Now()
 					other := &lockd.Lock{}
@@ -384,10 +385,10 @@ func TestLockDelayBetweenHosts(t *testing.T) {
 		links[1].SetPartitioned(true)
 		links[1].SetDeliveryPaused(true)
 		for hosts[1].CheckLock(held.l) == nil {
-			time.Sleep(10 * time.Millisecond)
+			faketime.Sleep(10 * time.Millisecond)
 		}
 		lost := time.Now()
-		time.Sleep(20 * time.Second)
+		faketime.Sleep(20 * time.Second)
 		waiting.mustWait()
 		waiting.mustEnd(nil)
 		if d := time.Since(lost); d > 25*time.Second {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // interrupted interrupts a waiting request, and checks that it returns ErrInterrupted.
@@ -33,7 +34,7 @@ func TestInterruptedKeepsItsPlace(t *testing.T) {
 		second := r.request(3, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		for range 50 {
 			first.interrupted()
-			time.Sleep(10 * time.Millisecond)
+			faketime.Sleep(10 * time.Millisecond)
 			first = r.again(2, l, req).mustWait()
 		}
 		r.h.Release(holder)
@@ -98,7 +99,7 @@ func TestGrantAfterInterruptCanBeClaimed(t *testing.T) {
 				if told := rec.kinds(); told != "blocking:EX" {
 					t.Errorf("notices = %q, want \"blocking:EX\"", told)
 				}
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				second.mustWait()
 				r.mode(first.l, queue.EX)
 				r.h.Release(first.l)
@@ -148,10 +149,10 @@ func TestInterruptedConversion(t *testing.T) {
 			r.mode(first, queue.PR)
 			if claim {
 				up().mustEnd(nil)
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				r.mode(first, queue.EX)
 			} else {
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				r.mode(first, queue.PR)
 				r.h.Release(r.lock(r.make("/a"), queue.PR, 9))
 			}
@@ -172,7 +173,7 @@ func TestInterruptedConversionToPRKeepsCW(t *testing.T) {
 		r.h.Release(second)
 		r.mode(first, queue.CW)
 		third := r.request(3, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		third.mustWait()
 		r.h.Release(first)
 		third.mustEnd(nil)

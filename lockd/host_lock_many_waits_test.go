@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestProcessWithManyWaitsDoesNotBlockItself checks that a process can lock both a directory and a
@@ -69,7 +70,7 @@ func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 		r.procs.set(func(procs *processes) { procs.of[thread] = p })
 		r.must(r.h.LockAsync(call(thread), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.EX}))
 		r.procs.set(func(procs *processes) { procs.gone[thread] = true })
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		if locks := hosts[1].Locks(ino); len(locks) != 2 || locks[1].Tgid != p {
 			t.Errorf("the other host lists %+v, want a wait of process %d", locks, p)
 		}
@@ -91,7 +92,7 @@ func TestHundredsOfWaitsBelowAnAwaitedDirectoryAreAllGranted(t *testing.T) {
 				r.must(r.h.LockAsync(call(10), &locks[i], req))
 			}
 			r.h.Release(blocker)
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			for i := range locks {
 				if locks[i].Mode() != queue.EX {
 					t.Fatalf("with the directory at place %d, request %d still waits", dirPlace, i)

@@ -9,13 +9,14 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // lineUp makes a request that must wait, and returns when all hosts list it.
 func (m *many) lineUp(host int, pid uint32, ino uint64, mode queue.Mode) *pendingCall {
 	m.Helper()
 	a := m.requestFrom(host, pid, lockd.Request{Ino: ino, Mode: mode})
-	time.Sleep(200 * time.Millisecond)
+	faketime.Sleep(200 * time.Millisecond)
 	return a.mustWait()
 }
 
@@ -51,7 +52,7 @@ func TestRequestsAreListedAndServedInOrder(t *testing.T) {
 
 				m.hosts[0].Release(held)
 				for i, a := range calls {
-					time.Sleep(5 * time.Second)
+					faketime.Sleep(5 * time.Second)
 					m.mustList(ino, pids[i+1:]...)
 					m.hosts[on[i]].Release(a.mustEnd(nil).l)
 				}
@@ -124,7 +125,7 @@ func TestOverlappingSharedLocksDoNotStarveAWriter(t *testing.T) {
 					m.h.Release(&l)
 				}
 			})
-			time.Sleep(700 * time.Millisecond)
+			faketime.Sleep(700 * time.Millisecond)
 		}
 		writer := m.requestFrom(1, 2, lockd.Request{Ino: ino, Mode: queue.EX, Wait: 10 * time.Second})
 		m.hosts[1].Release(writer.mustEnd(nil).l)
@@ -152,7 +153,7 @@ func TestKeysDoNotStarveTheirDirectory(t *testing.T) {
 								m.h.Release(&l)
 							}
 						})
-						time.Sleep(holdTime / threads)
+						faketime.Sleep(holdTime / threads)
 					}
 					dir := m.requestFrom(host, 2, lockd.Request{Ino: m.make("/d/"), Mode: queue.EX, Wait: 10 * holdTime})
 					m.hosts[host].Release(dir.mustEnd(nil).l)

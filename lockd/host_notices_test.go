@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // lines drains a subscription and returns its notices as text, one per line.
@@ -92,7 +93,7 @@ func TestEventStream(t *testing.T) {
 		expect(t, lines(all), "leader by=host1", "leader", "host-joined by=host2", "host-left by=host2 reason=leave")
 
 		r.m.SetDeliveryPaused(true)
-		time.Sleep(6 * time.Second)
+		faketime.Sleep(6 * time.Second)
 		r.m.SetDeliveryPaused(false)
 		expect(t, lines(all), "jeopardy by=host1", "safe by=host1")
 		expect(t, lines(inDir), "jeopardy by=host1", "safe by=host1")
@@ -257,7 +258,7 @@ func TestLocksListing(t *testing.T) {
 		rec := &recorder{}
 		l := &lockd.Lock{Listener: rec}
 		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}))
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		b := r.request(3, lockd.Request{Ino: ino, Mode: queue.CW}).mustWait()
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -267,7 +268,7 @@ func TestLocksListing(t *testing.T) {
 			remote <- host2.Lock(call(9), &l, lockd.Request{Ino: ino, Mode: queue.PW})
 			host2.Release(&l)
 		}()
-		time.Sleep(200 * time.Millisecond) // until everything is reported
+		faketime.Sleep(200 * time.Millisecond) // until everything is reported
 		list := r.h.Locks(ino)
 		if len(list) < 4 {
 			t.Fatalf("listed %d locks, want at least 4: %+v", len(list), list)

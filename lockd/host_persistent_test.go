@@ -11,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func persistent(ino uint64) lockd.Request {
@@ -49,7 +50,7 @@ func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 		r.m.SetDeliveryPaused(true)
 		req.Wait = 100 * time.Millisecond
 		a := r.request(1, req)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.mode(a.mustWait().l, queue.None)
 		r.m.SetDeliveryPaused(false)
 		r.mode(a.mustEnd(nil).l, queue.EX)

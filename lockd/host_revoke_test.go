@@ -9,13 +9,14 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // revoke revokes the first held lock that the given host lists for ino, and fails the test unless
 // it gets the expected error.
 func (r *rig) revoke(on *lockd.Host, ino uint64, want error) {
 	r.Helper()
-	time.Sleep(time.Second) // until the locks are reported
+	faketime.Sleep(time.Second) // until the locks are reported
 	for _, l := range on.Locks(ino) {
 		if l.Mode != queue.None {
 			if err := on.Revoke(nil, &l, "at night"); !errors.Is(err, want) {
@@ -58,7 +59,7 @@ func TestRevoke(t *testing.T) {
 					Ino: ino, BaseGeneration: host2.View().Node(ino).Generation, Change: &statepb.Commit_Append{Append: []byte("y")},
 				})
 				r.must(err)
-				time.Sleep(time.Minute)
+				faketime.Sleep(time.Minute)
 				if n := r.h.View().Node(ino); n.Invalid {
 					t.Errorf("%v: the value that the next holder has written is invalid", mode)
 				}
@@ -80,7 +81,7 @@ func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 		for range 100 {
 			defer r.h.Release(r.lock(ino, queue.PR, 1))
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		listed := host2.Locks(ino)
 		if len(listed) != 100 {
 			t.Fatalf("%d locks are listed, want 100", len(listed))
@@ -88,7 +89,7 @@ func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 		for i := 0; i < len(listed); i += 2 {
 			r.must(host2.Revoke(nil, &listed[i], ""))
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		for i := range listed {
 			if wasRevoked := i%2 == 0; listed[i].IsCurrent() == wasRevoked {
 				t.Fatalf("lock %d: revoked and IsCurrent are both %t, want them to differ", i, wasRevoked)
@@ -119,7 +120,7 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 		r.h.Release(holder)
 		next.mustWait()
 		r.m.SetPartitioned(false)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		next.mustEnd(nil)
 		if !r.h.View().Node(ino).Invalid {
 			t.Error("the value is still valid after the revocation")
@@ -135,14 +136,14 @@ func TestRevokeFailsOnUnreachableHost(t *testing.T) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		l := r.requestOn(host2, 1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		m2.SetPartitioned(true)
 		r.revoke(r.h, ino, lockd.ErrHostUnreachable)
 		if err := l.Err(); err != nil {
 			t.Errorf("holder's error after the failed revocation = %v, want nil", err)
 		}
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		next.mustEnd(nil)
 	})
 }
@@ -196,11 +197,11 @@ func TestRevokedRangesStayLockedDuringGracePeriod(t *testing.T) {
 			} else {
 				r.h.RevokeLocal(lockd.Revocation{LockRef: lockd.LockRef{Ino: ino}, RangeOwner: 1})
 			}
-			time.Sleep(r.h.SessionTTL() - time.Second)
+			faketime.Sleep(r.h.SessionTTL() - time.Second)
 			try(2, lockd.ErrBusy)
 			try(1, lockd.ErrBusy) // a reused owner ID must not share the revoked ranges
 			if isUnmounted {
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 			} else {
 				r.h.DropRanges(ino, 1)
 			}
@@ -235,7 +236,7 @@ func TestLockOfAnExitedRequesterKeepsItsNameWhenReported(t *testing.T) {
 			if got := r.h.Locks(ino)[0].Tgid; got != opener {
 				t.Errorf("listed process %s the report = %d, want the opener, %d", when, got, opener)
 			}
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestDrainAsksOnlyThePackagesLocksToYield(t *testing.T) {
@@ -64,7 +65,7 @@ func TestCrowdOfLocksEndsWithTheSession(t *testing.T) {
 				locks = append(locks, r.lock(read, queue.PR, 1))
 			}
 			next := r.requestOn(host2, 2, lockd.Request{Ino: written, Mode: queue.EX}).mustWait()
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 
 			session, commands, start := r.h.Session(), r.h.Status().Counters.Commands, time.Now()
 			r.m.SetPartitioned(!hasQuorum)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestLongestWait checks that LongestWait returns the age of the oldest waiting request, whether it
@@ -23,15 +24,15 @@ func TestLongestWait(t *testing.T) {
 			}
 		}
 		heldA, heldB := r.lock(a, queue.EX, 1), r.lock(b, queue.EX, 1)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		mustBe(0)
 
 		lockA := func() *pendingCall { return r.request(2, lockd.Request{Ino: a, Mode: queue.EX}) }
 		lockB := func() *pendingCall { return r.request(3, lockd.Request{Ino: b, Mode: queue.EX}) }
 		formerB := lockB().mustWait()
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		formerA := lockA().mustWait()
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		mustBe(time.Hour + time.Minute)
 		var waitsA, waitsB *pendingCall
 		r.takeOver([]*lockd.Lock{heldA, heldB}, func() { waitsA, waitsB = lockA(), lockB() })
@@ -55,7 +56,7 @@ func TestLongestWait(t *testing.T) {
 			_, err := r.h.LockRange(c, a, want, true)
 			return err
 		}).mustWait()
-		time.Sleep(time.Hour)
+		faketime.Sleep(time.Hour)
 		mustBe(time.Hour)
 		r.must(r.h.UnlockRange(call(1), a, held))
 		waits.mustEnd(nil)

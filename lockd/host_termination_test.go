@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // revokeFirst makes host1 revoke the first lock that Host.Locks lists for the resource.
@@ -32,7 +33,7 @@ var losses = map[string]func(r *fenceRig, l *lockd.Lock){
 	"revoke": func(r *fenceRig, l *lockd.Lock) { r.revokeFirst(l.Ino()) },
 	"ttl": func(r *fenceRig, l *lockd.Lock) {
 		r.must(r.h.Convert(call(1), l, lockd.Request{Mode: l.Mode(), TTL: time.Millisecond}))
-		time.Sleep(time.Millisecond)
+		faketime.Sleep(time.Millisecond)
 	},
 	"drain": func(r *fenceRig, _ *lockd.Lock) {
 		ctx := r.ctx(0)
@@ -55,7 +56,7 @@ func TestNextHolderWaitsForTheDeathOfAFencedOne(t *testing.T) {
 				r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
 				r.mustFail(l.Err(), lockd.ErrLost)
 				r.h.Release(l) // the holder is dead, but its other processes are not
-				time.Sleep(state.DefaultTTL - time.Second)
+				faketime.Sleep(state.DefaultTTL - time.Second)
 				next.mustWait()
 				close(r.g.dead)
 				start := time.Now()
@@ -76,7 +77,7 @@ func TestNextHolderWaitsForCloseDuringGracePeriod(t *testing.T) {
 				r.must(r.h.SetGrace(l, time.Second))
 				next := r.lockOnce(r.other, plain)
 				lose(r, l)
-				time.Sleep(state.DefaultTTL - time.Second)
+				faketime.Sleep(state.DefaultTTL - time.Second)
 				r.mustFail(r.h.SetGrace(l, time.Second), lockd.ErrLost)
 				next.mustWait()
 				r.h.Release(l)
@@ -99,7 +100,7 @@ func TestHolderThatDoesNotDieKeepsItsLockForOneSession(t *testing.T) {
 				next := r.lockOnce(r.other, r.file)
 				lose(r, l)
 				start := time.Now()
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				r.guardSaw("hold 1 /vms/a kill") // it is still in its grace period
 				next.mustEnd(nil)
 				r.guardSaw("kill 1 /vms/a kill")
@@ -122,7 +123,7 @@ func TestLockOutlastsItsHolderUntilTheWritersAreDead(t *testing.T) {
 			r.lockOnce(r.h, r.file), r.lockOnce(r.other, state.Root),
 			r.lockRangeOn(r.h, 3, 7), // a new process reuses the dead owner's ID
 		}
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		for _, x := range next {
 			x.mustWait()
 		}
@@ -142,7 +143,7 @@ func TestRevokeLimitsTheWaitForWriters(t *testing.T) {
 		l := r.lock(r.file, queue.EX, 1)
 		r.g.hasDied = true
 		r.h.Release(l)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		listed := r.other.Locks(r.file)
 		if len(listed) != 1 || listed[0].PID != 1 || listed[0].Mode != queue.EX {
 			r.Fatalf("remote listing = %+v, want process 1 in EX", listed)
@@ -185,16 +186,16 @@ func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
 		r.lock(r.file, queue.EX, 1)
 		session := r.h.Session()
 		r.m.SetPartitioned(true)
-		time.Sleep(r.h.LeaseLeft())
+		faketime.Sleep(r.h.LeaseLeft())
 		r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
 		r.m.SetPartitioned(false)
 		// This is longer than the interval between attempts to open a session, but shorter than the
 		// lease's safety margin.
-		time.Sleep(220 * time.Millisecond)
+		faketime.Sleep(220 * time.Millisecond)
 		if !r.hasSession(session) {
 			t.Error("the session was closed before it expired")
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if r.hasSession(session) || r.h.Session() == 0 {
 			t.Error("the host has no new session")
 		}
@@ -218,7 +219,7 @@ func TestSessionWithFencedLocksExpires(t *testing.T) {
 				if !r.hasSession(session) {
 					t.Error("the session was closed before it expired")
 				}
-				if time.Sleep(state.DefaultTTL + time.Second); r.hasSession(session) {
+				if faketime.Sleep(state.DefaultTTL + time.Second); r.hasSession(session) {
 					t.Error("the session does not expire")
 				}
 			})
@@ -245,7 +246,7 @@ func TestGuardLearnsOfClosesDuringTermination(t *testing.T) {
 		r.must(r.h.SetGrace(l, time.Second))
 		r.revokeFirst(r.file)
 		r.h.NoteClose(call(1), l, r.file, nil)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		r.h.NoteClose(call(1), l, r.file, nil)
 		r.guardSaw("hold 1 /vms/a kill", "close 1 /vms/a kill", "kill 1 /vms/a kill", "close 1 /vms/a kill")
 		close(r.g.dead)
@@ -262,7 +263,7 @@ func TestNextHolderWaitsForANotice(t *testing.T) {
 				next := r.lockOnce(r.other, plain).mustWait()
 				start := time.Now()
 				go losses[name](r, l)
-				time.Sleep(10 * time.Millisecond)
+				faketime.Sleep(10 * time.Millisecond)
 				r.mustFail(l.Err(), lockd.ErrLost)
 				next.mustEnd(nil)
 				if waited := time.Since(start); waited.Round(time.Second) != want {
@@ -300,7 +301,7 @@ func TestRevocationWaitsOncePerProcess(t *testing.T) {
 						keys = append(keys, key)
 					}
 					keys = slices.Compact(keys)
-					time.Sleep(time.Second) // until the locks are reported
+					faketime.Sleep(time.Second) // until the locks are reported
 
 					revoker := r.h
 					if from == "another host" {
@@ -345,7 +346,7 @@ func TestUnrelatedRevocationWaitsForTheProcessAgain(t *testing.T) {
 		oldKey := lockKey("/old")
 		mustBeFreeAfterRevocation(lockKey("/first"), "the first key")
 		mustBeFreeAfterRevocation(lockKey("/new"), "a key that was taken since")
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		mustBeFreeAfterRevocation(oldKey, "an old key, a minute later")
 	})
 }

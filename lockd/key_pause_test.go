@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // keyOfTask returns a request as the packages make it.
@@ -35,7 +36,7 @@ func TestOnlyATaskThatHoldsAKeyIsNotPaused(t *testing.T) {
 				m.requestFrom(0, 1, m.keyOfTask(8, "/d/independent", lessThanAPause)).mustEnd(lockd.ErrTimeout)
 				for i := range 20 {
 					m.requestFrom(0, 1, m.keyOfTask(7, fmt.Sprint("/d/inner", i), lessThanAPause)).mustEnd(nil)
-					time.Sleep(lessThanAPause)
+					faketime.Sleep(lessThanAPause)
 				}
 				m.requestFrom(0, 1, m.keyOfTask(8, "/d/awaited", 0)).mustEnd(nil)
 				dir.mustWait()
@@ -63,7 +64,7 @@ func TestTasksDoNotStarveTheirDirectory(t *testing.T) {
 							m.h.Release(&l)
 						}
 					})
-					time.Sleep(230 * time.Millisecond)
+					faketime.Sleep(230 * time.Millisecond)
 				}
 				dir := m.requestFrom(host, 2, lockd.Request{Ino: m.make("/d/"), Mode: queue.EX, Wait: 20 * time.Second})
 				m.hosts[host].Release(dir.mustEnd(nil).l)
@@ -94,7 +95,7 @@ func TestWritersInsideSharedKeysDoNotStarveABackup(t *testing.T) {
 						time.Sleep(100 * time.Millisecond)
 					})
 				}
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 				backup := lockd.Request{Ino: m.make("/d/"), Mode: queue.PR, HasAliasTask: true, Task: 1000, Wait: time.Second}
 				m.hosts[host].Release(m.requestFrom(host, backupProcess, backup).mustEnd(nil).l)
 			})
@@ -119,7 +120,7 @@ func (m *many) serveKeys(flags queue.Flags, wait time.Duration) (awaitEnd func()
 			m.h.Release(&l)
 		})
 	}
-	time.Sleep(2 * time.Second)
+	faketime.Sleep(2 * time.Second)
 	return server.Wait
 }
 
@@ -151,7 +152,7 @@ func TestKeyOfAHoldersHelperGetsTheEarlyBreaks(t *testing.T) {
 			}
 		}
 		mustBeGrantedBy(patient, 500*time.Millisecond)
-		time.Sleep(400 * time.Millisecond) // into the second pause
+		faketime.Sleep(400 * time.Millisecond) // into the second pause
 		mustBeGrantedBy(impatient, 1500*time.Millisecond)
 	})
 }
@@ -164,7 +165,7 @@ func TestPausedKeyIsNotADeadlock(t *testing.T) {
 			dir := m.lineUp(host, 2, m.make("/d/"), queue.EX)
 			for range 30 { // until the pauses are longer than Config.DeadlockWait
 				m.h.Release(m.requestFrom(0, 1, m.watchedKey(2, "/d/other", queue.EX)).mustEnd(nil).l)
-				time.Sleep(time.Second)
+				faketime.Sleep(time.Second)
 			}
 			dir.mustWait()
 		})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // briefWait is long enough for a waiting open to ask for the holders, and shorter than any limit.
@@ -35,9 +36,9 @@ var openerCount atomic.Uint32
 func (r *rig) openBehind(holder *lockd.Lock, h *lockd.Host, ino uint64, d time.Duration) *lockd.Lock {
 	r.Helper()
 	open := r.requestOn(h, firstOpener+openerCount.Add(1), plainOpen(ino)).mustWait()
-	time.Sleep(d)
+	faketime.Sleep(d)
 	r.h.Release(holder)
-	time.Sleep(time.Millisecond)
+	faketime.Sleep(time.Millisecond)
 	return open.mustEnd(nil).l
 }
 
@@ -77,14 +78,14 @@ func TestWaitForASlowLogIsNotLate(t *testing.T) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		holder := r.lock(ino, queue.EX, 1)
-		time.Sleep(briefWait)
+		faketime.Sleep(briefWait)
 		r.m.SetDeliveryPaused(true)
 		open := r.requestOn(host2, 2, plainOpen(ino)).mustWait()
 		r.h.Release(holder)
-		time.Sleep(briefWait)
+		faketime.Sleep(briefWait)
 		open.mustWait()
 		r.m.SetDeliveryPaused(false)
-		time.Sleep(briefWait)
+		faketime.Sleep(briefWait)
 		r.mustBeLate(host2, open.mustEnd(nil).l, false)
 	})
 }
@@ -100,10 +101,10 @@ func TestLateHolderThatKeepsItsLockMakesOthersLate(t *testing.T) {
 		l := r.openBehind(r.lateHolder(ino), h, ino, 5*briefWait)
 		r.mustBeLate(h, l, true)
 		h.Release(l)
-		time.Sleep(briefWait)
+		faketime.Sleep(briefWait)
 
 		accepted := r.requestOn(r.h, 1, plainOpen(ino))
-		time.Sleep(briefWait)
+		faketime.Sleep(briefWait)
 		holder := r.openBehind(accepted.mustEnd(nil).l, r.h, ino, briefWait)
 		r.h.AcceptLateGrant(holder)
 		r.mustBeLate(h, r.openBehind(holder, h, ino, briefWait), true)
@@ -117,7 +118,7 @@ func TestSlowTryLockIsExpectedTheNextTime(t *testing.T) {
 		ino := r.make("/a")
 		first := r.lateHolder(ino)
 		second := r.request(5, plainOpen(ino))
-		time.Sleep(delay)
+		faketime.Sleep(delay)
 		r.h.RefuseLateGrant(first)
 		r.h.Release(first)
 		r.mustBeLate(r.h, second.mustEnd(nil).l, true)
@@ -137,7 +138,7 @@ func TestReloadKeepsAGrantLate(t *testing.T) {
 		holder := r.lock(ino, queue.EX, 1)
 		former := r.request(2, plainOpen(ino)).mustWait()
 		defer close(former.cancel)
-		time.Sleep(briefWait)
+		faketime.Sleep(briefWait)
 
 		var open *pendingCall
 		r.takeOver([]*lockd.Lock{holder}, func() { open = r.request(2, plainOpen(ino)) })

@@ -8,23 +8,24 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestWaitAndHoldTimes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		first := r.lock(ino, queue.EX, 1)
-		time.Sleep(20 * time.Second)
+		faketime.Sleep(20 * time.Second)
 		second := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		r.request(3, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
-		time.Sleep(20 * time.Second)
+		faketime.Sleep(20 * time.Second)
 		r.must(r.h.Convert(call(1), first, lockd.Request{Mode: queue.PR}))
 		second.mustEnd(nil)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		r.h.Release(second.l)
-		time.Sleep(3 * time.Second)
+		faketime.Sleep(3 * time.Second)
 		r.must(r.h.Convert(call(1), first, lockd.Request{Mode: queue.EX}))
-		time.Sleep(2 * time.Minute)
+		faketime.Sleep(2 * time.Minute)
 		r.must(r.h.Revoke(nil, &r.h.Locks(ino)[0], "stuck"))
 		r.h.Release(first)
 

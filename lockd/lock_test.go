@@ -16,6 +16,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 var modes = []queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX}
@@ -410,7 +411,7 @@ func TestTTL(t *testing.T) {
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil || r.h.CheckLock(l) != nil {
 			t.Errorf("Lock after Release = %v, want a valid lock", err)
 		}
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if l.Err() != nil {
 			t.Errorf("an old time to live took away a new lock: %v", l.Err())
 		}
@@ -434,7 +435,7 @@ func TestTTLDuringCommit(t *testing.T) {
 			return err
 		})
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX})
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		next.mustWait()
 		r.m.SetDeliveryPaused(false)
 		commit.mustEnd(nil)
@@ -482,7 +483,7 @@ func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 			ttl  time.Duration
 			ends time.Duration // expiry, relative to start; 0 means never
 		}{{queue.EX, 3 * time.Second, 4 * time.Second}, {queue.EX, 0, 4 * time.Second}, {queue.EX, lockd.Forever, 0}, {queue.PR, time.Second, 5 * time.Second}} {
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			if err := r.h.Convert(call(1), l, lockd.Request{Mode: c.mode, TTL: c.ttl}); err != nil {
 				t.Fatalf("to %v for %v: %v", c.mode, c.ttl, err)
 			}
@@ -494,7 +495,7 @@ func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 				t.Errorf("the token was %d and is %d", token, l.Token())
 			}
 		}
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		if l.Err() != lockd.ErrLost || rec.kinds() != "lost" {
 			t.Errorf("after the TTL: error %v, notices %q; want ErrLost and \"lost\"", l.Err(), rec.kinds())
 		}
@@ -594,7 +595,7 @@ func TestConvertAsync(t *testing.T) {
 		if err := r.h.ConvertAsync(call(1), first, lockd.Request{Mode: queue.EX}); err != lockd.ErrBusy {
 			t.Errorf("second concurrent conversion = %v, want ErrBusy", err)
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		check("failed:EX", queue.PR)
 
 		convert(first, 1, lockd.Request{Mode: queue.EX})
@@ -608,7 +609,7 @@ func TestConvertAsync(t *testing.T) {
 		r.procs.set(func(p *processes) { p.busy[1], p.busy[2] = true, true })
 		start := time.Now()
 		convert(second, 2, lockd.Request{Mode: queue.EX})
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		list := second.Listener.(*recorder).take()
 		if last := list[len(list)-1]; last.Kind != notice.Failed || last.Err != lockd.ErrDeadlock {
 			t.Errorf("after %v, the younger conversion's notices = %v, want ErrDeadlock last", time.Since(start), list)
@@ -705,7 +706,7 @@ func TestInterruptsRaceGrants(t *testing.T) {
 			})
 		}
 		work.Wait()
-		time.Sleep(time.Second) // until interrupted requests are withdrawn
+		faketime.Sleep(time.Second) // until interrupted requests are withdrawn
 		r.mustBeEmpty()
 		for _, ino := range files {
 			r.h.Release(r.lock(ino, queue.EX, 99))
@@ -751,7 +752,7 @@ func TestLockBelongsToProcessAfterThreadExits(t *testing.T) {
 		ino := r.make("/a")
 		r.procs.set(func(p *processes) { p.of[5], p.of[6] = 1, 1 })
 		l := r.lock(ino, queue.EX, 5)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.procs.set(func(p *processes) { p.gone[5] = true })
 		if list := r.h.Locks(ino); list[0].PID != 5 || list[0].Tgid != 1 || list[0].Comm != "commB" {
 			t.Errorf("listing = %+v, want thread 5 of process 1 (commB)", list[0])

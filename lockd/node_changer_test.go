@@ -11,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // requestOn requests a lock on another host, in a goroutine.
@@ -256,7 +257,7 @@ func TestMovedBelowOwnLock(t *testing.T) {
 		if _, err := other.Rename(nil, op); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		select {
 		case <-a.done:
 		default:
@@ -290,7 +291,7 @@ func TestRemoveInAnotherSession(t *testing.T) {
 		}).mustWait()
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.CW}).mustWait()
 		r.log.EndSession(r.h.Session())
-		time.Sleep(300 * time.Millisecond)
+		faketime.Sleep(300 * time.Millisecond)
 		m.SetDeliveryPaused(false)
 		next.mustEnd(nil)
 		remove.mustEnd(lockd.ErrBusy)
@@ -330,7 +331,7 @@ func TestRemoteWaiterIsGrantedWhenSessionEnds(t *testing.T) {
 		r.m.SetDeliveryPaused(true)
 		r.m.SetPartitioned(true)
 		session := r.h.Session()
-		time.Sleep(9800 * time.Millisecond)
+		faketime.Sleep(9800 * time.Millisecond)
 		if err := r.h.CheckLock(l); err != lockd.ErrLost {
 			t.Errorf("CheckLock after the lease expired = %v, want ErrLost", err)
 		}

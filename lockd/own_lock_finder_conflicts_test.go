@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // countingProcesses is a fake lockd.Processes that counts how often the host calls Owner.Has.
@@ -53,9 +54,9 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 				crowd = append(crowd, lockOwnFile(1000+i))
 			}
 			r.lock(r.make("/db/inherited"), queue.EX, parent)
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			lockOwnFile(p)
-			time.Sleep(age)
+			faketime.Sleep(age)
 
 			procs.count.Store(0)
 			request := r.request(p, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()

@@ -7,6 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // slowProcesses is a fake lockd.Processes that makes one process slow to inspect. For that process,
@@ -49,7 +50,7 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 			r.lock(r.make("/d/a"), queue.PR, parent)
 		}
 		r.must(r.h.LockAsync(call(stranger), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		ino := r.make("/d/b")
 		request := func(pid uint32, req lockd.Request) *pendingCall {
 			return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
@@ -61,7 +62,7 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 		patient := request(heir, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Millisecond}).mustEnd(lockd.ErrTimeout)
 		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		patient.mustWait()
 		close(procs.gate)
 		first.mustEnd(nil)
@@ -82,7 +83,7 @@ func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 		for i := range uint32(crowdSize) {
 			r.lock(ino, queue.PR, 10+i)
 		}
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		request := func(pid uint32) *pendingCall {
 			return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 				c.UID = 1000
@@ -90,7 +91,7 @@ func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 			})
 		}
 		first := request(slow)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		request(other).mustEnd(lockd.ErrTimeout)
 		first.mustWait()
 		close(procs.gate)

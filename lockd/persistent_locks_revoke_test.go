@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // A host tries to revoke a keyed lock while it is partitioned. Meanwhile, the holder loses the lock
@@ -28,7 +29,7 @@ func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 		p, _, err := r.h.CheckKey(call(1), ino, testKey)
 		r.must(err)
 		r.must(r.h.Reclaim(call(1), l, p, 0))
-		time.Sleep(3 * time.Second)
+		faketime.Sleep(3 * time.Second)
 		link.SetPartitioned(false)
 		r.mustFail(<-result, lockd.ErrStillHeld)
 		if p := r.h.View().FindKeyedLock(ino, testKey); !p.Options.IsRevoked {

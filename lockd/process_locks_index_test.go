@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // lockFiles creates the given number of files in /db, and locks them on behalf of the given task in
@@ -37,7 +38,7 @@ func TestRequestForADirectoryDoesNotListItsOwnLocks(t *testing.T) {
 			r.h.Release(r.lock(dir, queue.EX, 1))
 			held = append(held, r.lockFiles(1, 200)...) // the process index already exists
 			stranger := r.lock(r.make("/db/other"), queue.EX, 2)
-			time.Sleep(age)
+			faketime.Sleep(age)
 			request := r.request(1, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
 			r.releaseAll(held[1:])
 			request.mustWait()

@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func (r *rig) makeEphemeralDir() uint64 {
@@ -68,7 +69,7 @@ func TestLazyReleaseIsFlushedByEachTrigger(t *testing.T) {
 		cause func(s scene)
 		takes time.Duration
 	}{
-		"the delay":         {func(scene) { time.Sleep(10 * time.Millisecond) }, 10 * time.Millisecond},
+		"the delay":         {func(scene) { faketime.Sleep(10 * time.Millisecond) }, 10 * time.Millisecond},
 		"another command":   {func(s scene) { s.make("/other") }, 0},
 		"a look at the key": {func(s scene) { s.h.AwaitLazyReleases(call(2), s.file) }, 0},
 		"a listing":         {func(s scene) { s.h.AwaitLazyReleases(call(2), s.dir) }, 0},
@@ -118,7 +119,7 @@ func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
 	bubble(t, func(r *rig) {
 		op := &statepb.Make{Parent: r.makeEphemeralDir(), Name: []byte("key"), Lock: true}
 		r.m.SetPartitioned(true)
-		time.Sleep(r.h.SessionTTL())
+		faketime.Sleep(r.h.SessionTTL())
 		start := time.Now()
 		if _, err := r.h.MakeForLock(call(1), op, 0); !errors.Is(err, lockd.ErrNoQuorum) || time.Since(start) != 0 {
 			r.Errorf("error = %v after %v, want ErrNoQuorum immediately", err, time.Since(start))
@@ -161,13 +162,13 @@ func TestEphemeralKeysAreExclusiveAndLeaveNoFiles(t *testing.T) {
 				})
 			}
 			for range 3 {
-				time.Sleep(50 * time.Millisecond)
+				faketime.Sleep(50 * time.Millisecond)
 				links[seed%3].SetPartitioned(true)
-				time.Sleep(30 * time.Millisecond)
+				faketime.Sleep(30 * time.Millisecond)
 				links[seed%3].SetPartitioned(false)
 			}
 			processes.Wait()
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			if r.log.View().HasChildren(dir) {
 				r.Errorf("seed %d: files are left", seed)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // appendTo returns a command that appends text to a value, which reveals how often it was applied.
@@ -141,7 +142,7 @@ func TestTryLockFailsWithoutQuorum(t *testing.T) {
 			t.Errorf("the try-lock took %v, want about 1s", d)
 		}
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		a.mustWait()
 		r.m.SetPartitioned(false)
 		a.mustEnd(nil)
@@ -282,7 +283,7 @@ func TestCloseFailsCommandsOfLostSession(t *testing.T) {
 			_, err := r.h.Execute(c, appendTo(ino, "x"))
 			return err
 		}).mustWait()
-		time.Sleep(2 * r.h.SessionTTL())
+		faketime.Sleep(2 * r.h.SessionTTL())
 		if got := r.h.Status().Losses; got != 1 {
 			t.Fatalf("lost sessions = %d, want 1", got)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // lockRange requests a range in a goroutine.
@@ -104,7 +105,7 @@ func TestInterruptedRangeRequestLeavesNoLock(t *testing.T) {
 		a.mustEnd(lockd.ErrInterrupted)
 		r.m.SetDeliveryPaused(false)
 		synctest.Wait()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		for x := range r.h.View().Ranges(ino) {
 			t.Errorf("range is locked although its request was interrupted: %+v", x)
 		}
@@ -145,7 +146,7 @@ func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 		other.DropRanges(ino, 1)
 		a.mustEnd(nil)
 		r.m.SetPartitioned(false)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if n := len(slices.Collect(r.h.View().Ranges(ino))); n != 1 {
 			t.Errorf("%d ranges are locked, want 1", n)
 		}

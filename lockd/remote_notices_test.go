@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestReaderGetsNoticesOfAnotherHost checks that a subscriber gets another host's lock notices in
@@ -169,7 +170,7 @@ func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 			host2.Release(warm)
 		}
 		m2.SetPartitioned(false)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		got := lines(s)
 		told, dropped := 0, 0
 		for line := range strings.Lines(got) {
@@ -199,7 +200,7 @@ func TestWatchEndOfSession(t *testing.T) {
 		var l lockd.Lock
 		r.must(host2.Lock(call(2), &l, lockd.Request{Ino: ino, Mode: queue.EX}))
 		token := l.Token()
-		time.Sleep(time.Second) // until it is reported
+		faketime.Sleep(time.Second) // until it is reported
 		m2.SetPartitioned(true)
 		m2.SetDeliveryPaused(true)
 		lines(s)
@@ -208,7 +209,7 @@ func TestWatchEndOfSession(t *testing.T) {
 			fmt.Sprintf("released mode=EX by=host2:2 comm=commC path=/a token=%d reason=expired", token), "invalid by=host2 path=/a")
 		m2.SetPartitioned(false)
 		m2.SetDeliveryPaused(false)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		if got := lines(s); !strings.HasPrefix(got, "host-joined by=host2") || strings.Contains(got, "lost") {
 			t.Errorf("notices after the partition, want host-joined first and no loss:\n%s", got)
 		}
@@ -268,7 +269,7 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 		s := r.h.Subscribe(notice.Filter{Ino: ino})
 		synctest.Wait()
 		r.log.EndSession(r.h.Session())
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		expect(t, lines(s), "jeopardy by=host1", "overflow", "safe by=host1")
 		var l lockd.Lock
 		r.must(host2.Lock(call(2), &l, lockd.Request{Ino: ino, Mode: queue.EX}))
@@ -292,10 +293,10 @@ func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 			r.must(r.h.Lock(call(2), other, lockd.Request{Ino: ino, Mode: queue.CW}))
 			first := r.requestOn(host2, 3, lockd.Request{Ino: at, Mode: queue.PR}).mustWait()
 			second := r.requestOn(host2, 4, lockd.Request{Ino: at, Mode: queue.EX}).mustWait()
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			rec.take()
 			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: queue.CR}))
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			if got := rec.kinds(); got != "blocking:EX" || !r.h.IsBlocking(l) {
 				t.Errorf("%s: notices = %q, IsBlocking = %v; want \"blocking:EX\" and true", wanted, got, r.h.IsBlocking(l))
 			}
@@ -354,7 +355,7 @@ func TestBlockingNoticeForQueuedRemoteRequest(t *testing.T) {
 		lines(s)
 		ask := func(h *lockd.Host, pid uint32, mode queue.Mode) *pendingCall {
 			a := r.requestOn(h, pid, lockd.Request{Ino: ino, Mode: mode}).mustWait()
-			time.Sleep(200 * time.Millisecond) // until it is reported
+			faketime.Sleep(200 * time.Millisecond) // until it is reported
 			return a
 		}
 		all := []*pendingCall{ask(host2, 2, queue.EX), ask(host3, 3, queue.PR), ask(host2, 4, queue.PR), ask(host3, 5, queue.EX)}
@@ -372,7 +373,7 @@ func TestBlockingNoticeForQueuedRemoteRequest(t *testing.T) {
 			close(a.cancel)
 			a.mustEnd(lockd.ErrInterrupted)
 		}
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		rec.take() // discard the notices caused by withdrawing the requests one by one
 		all = []*pendingCall{ask(host3, 6, queue.EX)}
 		if got := rec.kinds(); got != "blocking:EX" {

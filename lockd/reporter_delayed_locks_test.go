@@ -9,12 +9,13 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // namedLocks returns the total number of locks that each user's wait reports list. It first sleeps
 // long enough for all waits to be reported.
 func (r *rig) namedLocks() map[uint32]int {
-	time.Sleep(time.Second)
+	faketime.Sleep(time.Second)
 	named := make(map[uint32]int)
 	for w := range r.h.View().AllReports() {
 		named[w.UID] += len(w.HeldLocks) + len(w.HeldByParents)
@@ -91,7 +92,7 @@ func TestWaitingReadersAreNotComparedWithEachOther(t *testing.T) {
 			r.must(r.h.LockAsync(call(10+i), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
 		}
 		before := procs.count.Load()
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		if n := procs.count.Load() - before; n > readers {
 			t.Errorf("checked %d descriptors to report %d waits, want at most one each", n, readers)
 		}
@@ -123,7 +124,7 @@ func TestFullScansAreRateLimitedPerUser(t *testing.T) {
 		if named := r.namedLocks(); named[flooder] < allowance/locks || named[flooder] > allowance/locks+perSecond || named[other] != 1 {
 			t.Errorf("the users have inherited %d and %d locks, want about %d and 1", named[flooder], named[other], allowance/locks)
 		}
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if n := r.namedLocks()[flooder]; n != 2*allowance/locks {
 			t.Errorf("after a minute %d waits name their lock, want all", n)
 		}
@@ -138,7 +139,7 @@ func TestUsersTakeTurnsWithTheirReports(t *testing.T) {
 		for _, pid := range append(slices.Repeat([]uint32{flooder}, 200), other) {
 			r.must(r.h.LockAsync(call(pid), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
 		}
-		time.Sleep(time.Second) // until everything is reported
+		faketime.Sleep(time.Second) // until everything is reported
 		ids := make(map[uint32]uint64)
 		for w := range r.h.View().AllReports() {
 			ids[w.Tgid] = w.ID
@@ -158,13 +159,13 @@ func TestSlowReportsOfOneUserDoNotDelayThoseOfAnother(t *testing.T) {
 			r.must(r.h.LockAsync(&lockd.Call{PID: 10 + i, UID: flooder}, new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
 		}
 		r.procs.set(func(p *processes) { p.during = func() { time.Sleep(100 * time.Millisecond) } })
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		r.must(r.h.LockAsync(call(other), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if !slices.ContainsFunc(slices.Collect(r.h.View().Reports(gate)), func(w *state.Report) bool { return w.Tgid == other }) {
 			t.Error("the wait of the other user is not reported")
 		}
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if n := len(slices.Collect(r.h.View().Reports(gate))); n != waits+2 {
 			t.Errorf("%d reports in the end, want %d", n, waits+2)
 		}
@@ -192,7 +193,7 @@ func TestUnlistedInheritedLockCausesNoDeadlock(t *testing.T) {
 		r.namedLocks()
 		one := r.request(first, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
 		two := r.request(second, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
-		time.Sleep(20 * time.Second) // longer than DeadlockWait
+		faketime.Sleep(20 * time.Second) // longer than DeadlockWait
 		r.h.Release(held)
 		r.h.Release(one.mustEnd(nil).l)
 		two.mustEnd(nil)

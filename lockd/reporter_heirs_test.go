@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestHeirIsNamed checks that when a lock's process exits while its child has the descriptor, all
@@ -15,18 +16,18 @@ func TestHeirIsNamed(t *testing.T) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 7)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		r.procs.set(func(p *processes) { p.gone[7], p.heirs[7] = true, []uint32{8} })
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		for _, h := range []*lockd.Host{r.h, host2} {
 			if locks := h.Locks(ino); len(locks) != 1 || locks[0].Tgid != 8 || locks[0].Comm != "commI" {
 				t.Errorf("%s lists %+v, want the heir, process 8", h.Name(), locks)
 			}
 		}
 		r.procs.set(func(p *processes) { p.gone[8] = true })
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		r.h.Release(l)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if locks := host2.Locks(ino); len(locks) != 0 {
 			t.Errorf("listing after the release = %+v, want none", locks)
 		}
@@ -43,7 +44,7 @@ func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 		a, b := m.make("/a"), m.make("/b")
 		m.must(m.h.Lock(call(flock), &lockd.Lock{Opener: shell}, lockd.Request{Ino: a, Mode: queue.EX}))
 		m.has(1, other, b, queue.EX)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		m.procs[0].set(func(p *processes) {
 			p.gone[flock], p.heirs[flock], p.heirs[shell] = true, []uint32{heir}, []uint32{heir, waiter}
 		})
@@ -52,7 +53,7 @@ func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 			t.Fatalf("remote listing = %+v, want the heir as the holder", locks)
 		}
 		last := m.requestFrom(1, other, lockd.Request{Ino: a, Mode: queue.EX})
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		m.oneVictim(last)
 	})
 }

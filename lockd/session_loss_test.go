@@ -64,7 +64,7 @@ func (r *sessionRig) commit(commands []*statepb.Command) {
 }
 
 func (r *sessionRig) tickAfter(d time.Duration) {
-	time.Sleep(d)
+	faketime.Sleep(d)
 	r.session.tick(r.cfg.Now(), true)
 }
 
@@ -103,9 +103,9 @@ func TestLostSessionStaysOpenUntilItsHoldersAreDead(t *testing.T) {
 
 func TestLateRenewalDoesNotReviveTheSession(t *testing.T) {
 	withOpenSession(t, func(r *sessionRig) {
-		time.Sleep(r.cfg.SessionTTL / 2)
+		faketime.Sleep(r.cfg.SessionTTL / 2)
 		sentAt := r.cfg.Now()
-		time.Sleep(r.cfg.SessionTTL / 2)
+		faketime.Sleep(r.cfg.SessionTTL / 2)
 		r.session.handleBatchRenewal(r.session.id(), sentAt)
 		if id, end := r.session.loadID(), r.session.loadLeaseEnd(); id != 0 || end != 0 {
 			t.Errorf("session = %d with a lease until %d, want none", id, end)

@@ -22,19 +22,18 @@ func TestRenewalsConvergeOnOneSchedule(t *testing.T) {
 	bubble(t, func(r *rig) {
 		links := []*lockdtest.Link{r.m}
 		for i := range 4 {
-			time.Sleep(430 * time.Millisecond)
+			faketime.Sleep(430 * time.Millisecond)
 			_, m := r.start(lockd.Config{Name: string(rune('b' + i))})
 			links = append(links, m)
 		}
-		time.Sleep(10 * time.Second)
+		faketime.Sleep(10 * time.Second)
 		was := map[*lockdtest.Link]int{}
 		for _, m := range links {
 			was[m] = m.Renewals()
 		}
 		rounds := 0
 		for range 1000 {
-			time.Sleep(10 * time.Millisecond)
-			synctest.Wait()
+			faketime.Sleep(10 * time.Millisecond)
 			renewed := 0
 			for _, m := range links {
 				if n := m.Renewals(); n != was[m] {
@@ -77,16 +76,16 @@ func TestNoticeBacklogDoesNotDelayRenewals(t *testing.T) {
 		}
 		session := r.h.Session()
 		r.m.SetDeliveryPaused(true)
-		time.Sleep(6 * time.Second)
+		faketime.Sleep(6 * time.Second)
 		r.m.SetDeliveryPaused(false)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if n := all.heard.Load(); n == 0 || n >= locks {
 			t.Fatalf("%d notices were delivered after a minute, want some but not all", n)
 		}
 		if r.h.Session() != session {
 			t.Error("the session was lost")
 		}
-		time.Sleep(5 * time.Minute)
+		faketime.Sleep(5 * time.Minute)
 		if n := all.heard.Load(); n != 2*locks {
 			t.Errorf("%d notices were delivered, want jeopardy and safe for each lock", n)
 		}
@@ -103,7 +102,7 @@ func TestLease(t *testing.T) {
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if n := r.m.Renewals(); n < 27 || n > 35 {
 			t.Errorf("%d renewals in a minute, want about 30", n)
 		}
@@ -112,7 +111,7 @@ func TestLease(t *testing.T) {
 		}
 		first := r.h.Session()
 		r.m.SetDeliveryPaused(true) // renewals are committed, but the host does not see them
-		time.Sleep(6 * time.Second)
+		faketime.Sleep(6 * time.Second)
 		if got := rec.kinds(); got != "jeopardy" {
 			t.Errorf("notices halfway through the lease = %q, want \"jeopardy\"", got)
 		}
@@ -132,13 +131,13 @@ func TestLease(t *testing.T) {
 		start := time.Now()
 		waiting := r.request(4, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		for r.h.CheckLock(l) == nil {
-			time.Sleep(10 * time.Millisecond)
+			faketime.Sleep(10 * time.Millisecond)
 		}
 		if d := time.Since(start); d < 7500*time.Millisecond || d > 9800*time.Millisecond {
 			t.Errorf("the lease expired after %v, want 7.5s to 9.8s", d)
 		}
 		synctest.Wait()
-		time.Sleep(50 * time.Millisecond)
+		faketime.Sleep(50 * time.Millisecond)
 		if l.Err() != lockd.ErrLost || r.h.CheckLease() == nil || r.h.LeaseLeft() != 0 || r.h.Session() != 0 {
 			t.Errorf("after expiry: lock error %v, CheckLease %v, LeaseLeft %v, session %d; want two errors and two zeros", l.Err(), r.h.CheckLease(), r.h.LeaseLeft(), r.h.Session())
 		}
@@ -245,7 +244,7 @@ func TestFailingProbeStopsRenewals(t *testing.T) {
 		alive.Store(true)
 		remove := r.h.AddProbe(alive.Load)
 		l := r.lock(r.make("/a"), queue.EX, 1)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if err := r.h.CheckLock(l); err != nil {
 			t.Fatal(err)
 		}
@@ -253,7 +252,7 @@ func TestFailingProbeStopsRenewals(t *testing.T) {
 			t.Errorf("StalledFor with a passing probe = %v, want at most 1s", s)
 		}
 		alive.Store(false)
-		time.Sleep(11 * time.Second)
+		faketime.Sleep(11 * time.Second)
 		if s := r.h.StalledFor(); s < 10*time.Second {
 			t.Errorf("StalledFor with a failing probe = %v, want at least 10s", s)
 		}
@@ -262,9 +261,9 @@ func TestFailingProbeStopsRenewals(t *testing.T) {
 		}
 		remove()
 		r.h.Release(l)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		l = r.lock(r.make("/a"), queue.EX, 1)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		if err := r.h.CheckLock(l); err != nil {
 			t.Errorf("CheckLock after removing the probe = %v, want nil", err)
 		}
@@ -372,7 +371,7 @@ func TestSessionTTL(t *testing.T) {
 			}
 			m.SetPartitioned(true)
 			for h.Session() != 0 {
-				time.Sleep(test.lease / 1000)
+				faketime.Sleep(test.lease / 1000)
 			}
 			if lasted := time.Since(opened); lasted < test.lease || lasted > test.lease+test.lease/5+10*time.Millisecond {
 				t.Errorf("configured TTL %v: the lease lasted %v, want %v", test.asked, lasted, test.lease)
@@ -395,13 +394,13 @@ func TestSessionsOfAbandonedAttemptsAreClosed(t *testing.T) {
 		defer cancel()
 		started := make(chan error, 1)
 		go func() { started <- h.Start(ctx) }()
-		time.Sleep(20 * time.Second)
+		faketime.Sleep(20 * time.Second)
 		m.SetDeliveryPaused(false)
 		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		n := 0
 		for s := range h.View().Sessions() {
 			if n++; s.ID != h.Session() {
@@ -430,7 +429,7 @@ func TestSessionOpenIsRetriedAtSessionLimit(t *testing.T) {
 			t.Fatalf("Start at the session limit = %v with session %d, want a timeout and no session", err, h.Session())
 		}
 		r.h.Close()
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if _, lives := h.View().Session(h.Session()); !lives {
 			t.Errorf("session %d is not in the state after capacity became free", h.Session())
 		}
@@ -451,7 +450,7 @@ func TestSessionOpenedTwice(t *testing.T) {
 		}
 		r.log.EndSession(first.ID)
 		r.log.Command(again)
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		for s := range r.log.View().Sessions() {
 			if s.ID != r.h.Session() {
 				t.Errorf("session %d is left, the host's is %d", s.ID, r.h.Session())
@@ -470,11 +469,11 @@ func TestLostSessionOpenedTwice(t *testing.T) {
 		l := r.lock(r.make("/a"), queue.EX, 1)
 		r.m.SetPartitioned(true)
 		for r.h.Session() != 0 {
-			time.Sleep(10 * time.Millisecond)
+			faketime.Sleep(10 * time.Millisecond)
 		}
 		r.m.SetPartitioned(false)
 		r.log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: first.Nonce}}})
-		time.Sleep(time.Second)
+		faketime.Sleep(time.Second)
 		if _, lives := r.log.View().Session(first.ID); lives || r.h.Session() == 0 {
 			t.Errorf("the lost session exists = %v, current session = %d; want false and a new one", lives, r.h.Session())
 		}
@@ -626,7 +625,7 @@ func TestTryLockGetsFullTimeoutOnIdleHost(t *testing.T) {
 		r.start(lockd.Config{Name: "b", SessionTTL: time.Minute})
 		r.m.SetDelay(20 * time.Millisecond)
 		for i, ino := range inos {
-			time.Sleep(4130 * time.Millisecond)
+			faketime.Sleep(4130 * time.Millisecond)
 			l := &lockd.Lock{}
 			if err := r.h.Lock(call(uint32(i+1)), l, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}); err != nil {
 				t.Errorf("try-lock %d on a free file = %v, want success", i, err)

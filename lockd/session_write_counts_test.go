@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestCrashInvalidatesOnlyWhatWasHeld checks that a value stays valid after a crash if its lock was
@@ -66,14 +67,14 @@ func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
 		closed, busy, held := r.make("closed"), r.make("busy"), r.make("held")
 		r.h.Release(r.lock(closed, queue.EX, 1))
 		r.lock(held, queue.EX, 1)
-		time.Sleep(10 * time.Second)
+		faketime.Sleep(10 * time.Second)
 		for range 3 { // so it stays cached
 			r.h.Release(r.lock(busy, queue.EX, 1))
 		}
 		synctest.Wait()
 		before := r.m.Proposals()
 		for range 60 {
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			r.h.Release(r.lock(busy, queue.EX, 1))
 		}
 		synctest.Wait()

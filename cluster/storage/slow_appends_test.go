@@ -3,7 +3,6 @@ package storage
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/faketime"
@@ -29,15 +28,14 @@ func TestWhenADiskCountsAsSlow(t *testing.T) {
 				w := appendWatch{onChange: func() { changes = append(changes, time.Since(start)) }}
 				for _, length := range test.appends {
 					w.begin()
-					time.Sleep(length)
+					faketime.Sleep(length)
 					w.end()
 				}
 				if got, want := w.isSlow(), test.want != nil; got != want {
 					t.Errorf("isSlow after the appends = %v, want %v", got, want)
 				}
 
-				time.Sleep(time.Hour)
-				synctest.Wait()
+				faketime.Sleep(time.Hour)
 				if w.isSlow() || !slices.Equal(changes, test.want) {
 					t.Errorf("changes at %v, and isSlow = %v an hour later; want %v and false", changes, w.isSlow(), test.want)
 				}

@@ -16,11 +16,11 @@ func TestRenewRestartsTheTTLOfEachKey(t *testing.T) {
 		set, err := locks.LockAll(t.Context(), []string{"a", "b"}, client.LockOptions{TTL: time.Minute})
 		must(t, err, nil)
 		for range 3 {
-			time.Sleep(59 * time.Second)
+			faketime.Sleep(59 * time.Second)
 			must(t, set.Renew(t.Context(), 0), nil)
 		}
 		must(t, set.Renew(t.Context(), -1), fs.ErrInvalid)
-		time.Sleep(61 * time.Second)
+		faketime.Sleep(61 * time.Second)
 		must(t, set.Renew(t.Context(), 0), client.ErrLost)
 	})
 }

@@ -31,7 +31,7 @@ func TestOnlySustainedWorkIsSlowedDown(t *testing.T) {
 			began := time.Now()
 			for range c.parts {
 				turn := turns.Enter(1, receive)
-				time.Sleep(c.each)
+				faketime.Sleep(c.each)
 				turn.Leave(c.isPaced)
 			}
 			if turns.Enter(1, receive); time.Since(began) != c.want {

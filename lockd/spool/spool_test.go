@@ -68,7 +68,7 @@ func TestWritersWaitOnlyWithinTheirBudget(t *testing.T) {
 			if waited := time.Since(began); waited != w.WaitPerSecond {
 				t.Errorf("waited %v, want %v", waited, w.WaitPerSecond)
 			}
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 		}
 	})
 }

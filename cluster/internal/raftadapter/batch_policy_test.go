@@ -80,7 +80,7 @@ func TestBatchPolicyFollowsChanges(t *testing.T) {
 		expect("on a slow network", 0)
 		measure(100*ms, 5*ms, ms)
 		expect("once the network is fast again", holdSyncs*5*ms)
-		time.Sleep(2 * roundTripPeriod)
+		faketime.Sleep(2 * roundTripPeriod)
 		expect("after the follower has gone silent", 0)
 	})
 }

@@ -155,12 +155,12 @@ func (r *batcherRig) expectResults(want ...error) {
 func TestBatcherKeepsOneBatchInFlight(t *testing.T) {
 	testBatcher(t, func(r *batcherRig) {
 		r.propose("a", "b", "c")
-		time.Sleep(testHoldLimit / 2)
+		faketime.Sleep(testHoldLimit / 2)
 		r.expectAppends("a")
 
 		r.resolve(nil)
 		r.propose("d") // a host's reaction to the result
-		time.Sleep(lingerTime)
+		faketime.Sleep(lingerTime)
 		r.expectAppends("a", "bcd")
 		r.expectResults(nil)
 
@@ -174,7 +174,7 @@ func TestBatcherKeepsOneBatchInFlight(t *testing.T) {
 func TestBatcherDoesNotLingerForASingleClient(t *testing.T) {
 	testBatcher(t, func(r *batcherRig) {
 		r.propose("a")
-		time.Sleep(testHoldLimit / 2)
+		faketime.Sleep(testHoldLimit / 2)
 		r.propose("b") // a follower can apply an entry before the leader does
 		r.resolve(nil)
 		r.expectAppends("a", "b")
@@ -195,10 +195,10 @@ func TestBatcherHoldsNothingWhereItDoesNotPay(t *testing.T) {
 func TestBatcherGivesUpOnAStuckBatch(t *testing.T) {
 	testBatcher(t, func(r *batcherRig) {
 		r.propose("a", "b")
-		time.Sleep(testHoldLimit - 1)
+		faketime.Sleep(testHoldLimit - 1)
 		r.propose("c")
 		r.expectAppends("a")
-		time.Sleep(time.Nanosecond)
+		faketime.Sleep(time.Nanosecond)
 		r.expectAppends("a", "bc")
 		r.resolve(raft.ErrLeadershipLost)
 		r.expectResults(raft.ErrLeadershipLost, raft.ErrLeadershipLost, raft.ErrLeadershipLost)
@@ -242,7 +242,7 @@ func TestBatcherReportsResultsWhileRaftsQueueIsFull(t *testing.T) {
 		queue := make(chan struct{})
 		r.change(func() { r.queue = queue })
 		r.propose("c")
-		time.Sleep(2 * testHoldLimit)
+		faketime.Sleep(2 * testHoldLimit)
 
 		r.resolve(nil)
 		r.expectResults(nil, nil)

@@ -135,10 +135,9 @@ func TestOnlyNewestCommitIsHinted(t *testing.T) {
 	hintTest(t, answer, func(h *CommitHinter, _ *fakeLeads, trans *fakeTransport) {
 		for i := uint64(1); i <= 10; i++ {
 			h.NoteCommit(i, 7)
-			time.Sleep(time.Millisecond)
+			faketime.Sleep(time.Millisecond)
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		faketime.Sleep(time.Second)
 		if got := trans.indexes(); !slices.Equal(got, []uint64{1, 10}) {
 			t.Errorf("hinted indexes = %v, want [1 10]", got)
 		}
@@ -166,8 +165,7 @@ func TestHintRefused(t *testing.T) {
 			hintTest(t, answer, func(h *CommitHinter, _ *fakeLeads, trans *fakeTransport) {
 				started := time.Now()
 				h.NoteCommit(20, 7)
-				time.Sleep(2 * hintPeriod)
-				synctest.Wait()
+				faketime.Sleep(2 * hintPeriod)
 				if n := len(trans.sent); n < x.min || n > x.max || last.Sub(started) > hintPeriod+maxHintPause {
 					t.Errorf("sent %d hints, the last after %v; want %d to %d within %v", n, last.Sub(started), x.min, x.max, hintPeriod+maxHintPause)
 				}

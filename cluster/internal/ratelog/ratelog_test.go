@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
@@ -17,7 +16,7 @@ func TestRepeatedWarningsAreRateLimited(t *testing.T) {
 		for range 5 {
 			l.Warn("a", "first")
 			l.Warn("b", "second")
-			time.Sleep(period / 4)
+			faketime.Sleep(period / 4)
 		}
 		if got := out.String(); strings.Count(got, "first") != 2 || strings.Count(got, "second unlogged=3") != 1 {
 			t.Errorf("want each message twice, with unlogged=3 the second time; the log is:\n%s", got)
@@ -39,7 +38,7 @@ func TestNumberOfKeysIsBounded(t *testing.T) {
 		if len(l.events) > maxKeys+1 || logged > maxKeys+1 {
 			t.Errorf("tracked %d keys and logged %d, want at most %d of each", len(l.events), logged, maxKeys+1)
 		}
-		time.Sleep(period)
+		faketime.Sleep(period)
 		if _, yes := l.IsDue("new"); !yes || len(l.events) != 1 {
 			t.Errorf("after the period: IsDue = %v with %d keys, want true with 1", yes, len(l.events))
 		}

@@ -87,10 +87,9 @@ func TestRouterWithoutLeader(t *testing.T) {
 		var got [3]outcome
 		for i := range got {
 			p.Propose(nil, func(err error) { got[i] = outcome{err, time.Since(start)} })
-			time.Sleep(2 * time.Second)
+			faketime.Sleep(2 * time.Second)
 		}
-		time.Sleep(2 * time.Second) // at 8 s, the first two entries have timed out
-		synctest.Wait()
+		faketime.Sleep(2 * time.Second) // at 8 s, the first two entries have timed out
 		p.SetLeading(true)
 		synctest.Wait()
 		for i, want := range []outcome{{ErrNoLeader, 5 * time.Second}, {ErrNoLeader, 7 * time.Second}, {nil, 8 * time.Second}} {
@@ -124,8 +123,7 @@ func TestRouterBounds(t *testing.T) {
 		if err := <-errs; !errors.Is(err, ErrTooMany) {
 			t.Errorf("entry beyond maxWaitingBytes = %v, want ErrTooMany", err)
 		}
-		time.Sleep(2 * time.Second) // the queued entries time out and free their bytes
-		synctest.Wait()
+		faketime.Sleep(2 * time.Second) // the queued entries time out and free their bytes
 		for range 4 {
 			if err := <-errs; !errors.Is(err, ErrNoLeader) {
 				t.Errorf("entry that timed out = %v, want ErrNoLeader", err)

@@ -99,18 +99,18 @@ func TestRenewalsAreGathered(t *testing.T) {
 		d.open("a", 1)
 		d.open("b", 2)
 		d.StartLeading(d.state.View)
-		time.Sleep(3 * time.Second)
+		faketime.Sleep(3 * time.Second)
 		d.Renew(1, 100) // waits a hundredth of the TTL for others
 		d.Renew(2, 200) // joins the same entry
-		time.Sleep(110 * time.Millisecond)
+		faketime.Sleep(110 * time.Millisecond)
 		d.Renew(1, 101) // a fortieth of the TTL after the last
 		d.Renew(1, 102) // replaces the previous stamp
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		d.want(t, "3.1 renew 1@100 2@200", "3.4 renew 1@102")
 		// While this host is not the leader, renewals are buffered.
 		d.StopLeading()
 		d.Renew(2, 201)
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		d.want(t)
 		d.StartLeading(d.state.View)
 		d.want(t, "13.1 renew 2@201")
@@ -123,22 +123,22 @@ func TestSessionsExpire(t *testing.T) {
 		d := newExpirerTest()
 		d.open("a", 1) // session 1
 		d.open("b", 2) // session 2
-		time.Sleep(8 * time.Second)
+		faketime.Sleep(8 * time.Second)
 		d.StartLeading(d.state.View) // restarts the timers: both expire at 18
-		time.Sleep(6 * time.Second)
+		faketime.Sleep(6 * time.Second)
 		d.Renew(2, 7) // applied at 14.1 as entry 3, so it expires at 24.1
-		time.Sleep(5 * time.Second)
+		faketime.Sleep(5 * time.Second)
 		d.want(t, "14.1 renew 2@7", "18.0 end 1 renewed 1")
 		d.open("c", 3) // at 19, as entry 5
 		d.lost.Store(true)
-		time.Sleep(8 * time.Second)
+		faketime.Sleep(8 * time.Second)
 		d.want(t, "24.1 end 2 renewed 3", "25.1 end 2 renewed 3", "26.1 end 2 renewed 3")
 		d.StopLeading()
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		d.want(t)
 		d.lost.Store(false)
 		d.StartLeading(d.state.View)
-		time.Sleep(time.Minute)
+		faketime.Sleep(time.Minute)
 		d.want(t, "97.0 end 2 renewed 3", "97.0 end 5 renewed 5")
 		d.Stop()
 	})
@@ -154,7 +154,7 @@ func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
 		for _, isLost := range []bool{true, false} {
 			d.lost.Store(isLost)
 			d.StartLeading(d.state.View)
-			time.Sleep(13 * time.Second)
+			faketime.Sleep(13 * time.Second)
 			d.StopLeading()
 			if text := d.logText.String(); strings.Contains(text, "session expired") == isLost {
 				t.Errorf("the proposal is lost: %v; the log has %q", isLost, text)
@@ -173,7 +173,7 @@ func TestFailedRenewalDoesNotDelayTheNext(t *testing.T) {
 		for i, failure := range []*atomic.Bool{&d.lost, &d.isRefusing, new(atomic.Bool)} {
 			failure.Store(true)
 			d.Renew(1, int64(i))
-			time.Sleep(time.Second)
+			faketime.Sleep(time.Second)
 			failure.Store(false)
 		}
 		d.want(t, "0.1 renew 1@0", "1.1 renew 1@1", "2.1 renew 1@2")

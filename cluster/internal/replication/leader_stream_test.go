@@ -160,7 +160,7 @@ func TestLinkBreaks(t *testing.T) {
 		l.want(t, "a!", "b!", "c!")
 
 		l.say("d")
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		l.run()
 		if got := l.next(); !slices.Equal(got, []string{"d"}) {
 			t.Errorf("sent entries = %q, want [d]", got)
@@ -172,9 +172,9 @@ func TestLinkBreaks(t *testing.T) {
 		synctest.Wait()
 		l.breaks()
 		l.say("e")
-		time.Sleep(4 * time.Second)
+		faketime.Sleep(4 * time.Second)
 		l.want(t)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		l.want(t, "e!")
 		l.Close()
 	})

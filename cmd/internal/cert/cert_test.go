@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/faketime"
@@ -332,8 +331,7 @@ func TestWatch(t *testing.T) {
 		}
 		k.clock = s.Expires().Add(-time.Hour)
 		go s.Watch(t.Context())
-		time.Sleep(checkInterval)
-		synctest.Wait()
+		faketime.Sleep(checkInterval)
 		if !strings.Contains(k.log.String(), "expires soon") {
 			t.Error("Watch logged no expiry warning")
 		}

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"testing"
-	"time"
 
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/tests/support/faketime"
@@ -20,7 +19,7 @@ func TestOnlyLongHostListIsCached(t *testing.T) {
 		check(3, 3)
 		check(1000, 1000)
 		check(1001, 1000)
-		time.Sleep(2 * hostListLifetime)
+		faketime.Sleep(2 * hostListLifetime)
 		check(1001, 1001)
 	})
 }

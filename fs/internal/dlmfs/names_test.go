@@ -182,7 +182,7 @@ func TestLookupClaimsANameAgainInANewSession(t *testing.T) {
 	runWithRig(t, func(r *rig) {
 		r.lookUp(r.file)
 		r.log.EndSession(r.host.Session())
-		time.Sleep(time.Minute) // fake time
+		faketime.Sleep(time.Minute) // fake time
 		r.lookUp(r.file)
 		if r.removeFileOn(r.other) == nil {
 			r.Error("another host has removed a claimed file")

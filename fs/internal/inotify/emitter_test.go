@@ -46,7 +46,7 @@ func TestBlockingLocksOfOneFile(t *testing.T) {
 				r.EmitIfStillBlocking(2, func() bool { return isBlocking })
 			}
 			r.Start()
-			time.Sleep(time.Second) // fake time
+			faketime.Sleep(time.Second) // fake time
 			r.Close()
 			if !slices.Contains(m.nodes, 2) {
 				t.Errorf("no event for a file whose locks are still blocking as follows: %v", blocking)

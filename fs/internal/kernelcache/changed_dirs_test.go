@@ -3,7 +3,6 @@ package kernelcache
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/faketime"
@@ -19,10 +18,9 @@ func TestChangedDirs(t *testing.T) {
 		for range 100 { // one change per directory per millisecond, for two periods
 			dirs.Add(7, invalidate)
 			dirs.Add(8, invalidate)
-			time.Sleep(time.Millisecond)
+			faketime.Sleep(time.Millisecond)
 		}
-		time.Sleep(changedDirsTime)
-		synctest.Wait()
+		faketime.Sleep(changedDirsTime)
 
 		close(invalidated)
 		count := make(map[uint64]int)
@@ -34,8 +32,7 @@ func TestChangedDirs(t *testing.T) {
 		}
 
 		dirs.Add(7, func(uint64) {})
-		time.Sleep(changedDirsTime)
-		synctest.Wait()
+		faketime.Sleep(changedDirsTime)
 		if dirs.dirs != nil {
 			t.Errorf("directories still pending after changedDirsTime: %v", dirs.dirs)
 		}

@@ -67,13 +67,13 @@ func (r *rig) createKey(dir uint64, name string) uint64 {
 
 func TestShortLivedKeyShowsOnlyInItsDirectory(t *testing.T) {
 	runWithKey(t, func(r *rig, dir, key uint64) {
-		time.Sleep(announceAfter - time.Millisecond)
+		faketime.Sleep(announceAfter - time.Millisecond)
 		r.apply(otherMount, removeCommand(dir, "key", false))
 		if r.tracker.AnnounceKey(key) || !slices.Equal(r.deleted, []uint64{key}) {
 			r.t.Fatalf("a reply may still include the deleted key; deletions = %v", r.deleted)
 		}
 
-		time.Sleep(2 * announceAfter)
+		faketime.Sleep(2 * announceAfter)
 		r.wantNameEvents()
 		if events := r.emitter.Export().Events; len(events) != 1 || events[0].Node != dir || events[0].Events != inotify.Attrib {
 			r.t.Fatalf("events = %+v, want IN_ATTRIB for directory %d", events, dir)
@@ -87,7 +87,7 @@ func TestShortLivedKeyShowsOnlyInItsDirectory(t *testing.T) {
 
 func TestKeyThatIsNoticedBecomesAnOrdinaryFile(t *testing.T) {
 	for name, notice := range map[string]func(r *rig, key uint64){
-		"age":    func(*rig, uint64) { time.Sleep(2 * announceAfter) },
+		"age":    func(*rig, uint64) { faketime.Sleep(2 * announceAfter) },
 		"lookup": func(r *rig, key uint64) { r.tracker.AnnounceKey(key) },
 		"change": func(r *rig, key uint64) { r.apply(otherMount, chmodCommand(key, 0o600)) },
 		"reload": func(r *rig, _ uint64) { r.tracker.Flush() },

@@ -37,7 +37,7 @@ func TestNoWorkRunsBetweenPauseAndResume(t *testing.T) {
 		}
 
 		for round := range 20 {
-			time.Sleep(time.Duration(round) * 700 * time.Millisecond)
+			faketime.Sleep(time.Duration(round) * 700 * time.Millisecond)
 			limit, cancel := context.WithTimeout(ctx, 8*time.Second)
 			err := gate.Pause(limit)
 			cancel()
@@ -51,7 +51,7 @@ func TestNoWorkRunsBetweenPauseAndResume(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := finished.Load()
-			time.Sleep(time.Minute)
+			faketime.Sleep(time.Minute)
 			if n := finished.Load() - before + running.Load(); n != 0 {
 				t.Fatalf("%d units ran while the gate was paused", n)
 			}

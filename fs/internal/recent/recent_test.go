@@ -13,11 +13,11 @@ func TestEachResultIsKeptForTenTimesItsCost(t *testing.T) {
 		results.Keep("cheap", new(1), time.Now().Add(-time.Second))
 		results.Keep("replaced", new(2), time.Now().Add(-time.Second))
 		results.Keep("replaced", new(3), time.Now().Add(-2*time.Second))
-		time.Sleep(9 * time.Second)
+		faketime.Sleep(9 * time.Second)
 		if got := results.Get("cheap"); got == nil || *got != 1 {
 			t.Errorf("after 9 s the result of 1 s is %v, want 1", got)
 		}
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		if got := results.Get("cheap"); got != nil {
 			t.Errorf("after 11 s the result of 1 s is still %d", *got)
 		}

@@ -137,10 +137,10 @@ func TestRetryRemembersItsLastTwoNames(t *testing.T) {
 
 func TestReloadDoesNotProlongARetry(t *testing.T) {
 	runWithRig(t, func(r *rig) {
-		time.Sleep(MaxRetryTime - time.Second)
+		faketime.Sleep(MaxRetryTime - time.Second)
 		r.reload()
 		r.wantRetry(thread, true)
-		time.Sleep(2 * time.Second)
+		faketime.Sleep(2 * time.Second)
 		r.wantRetry(thread, false)
 	})
 }
@@ -148,14 +148,14 @@ func TestReloadDoesNotProlongARetry(t *testing.T) {
 func TestRetryMayWaitLongForItsDirectory(t *testing.T) {
 	runWithRig(t, func(r *rig) {
 		r.table.ExpectLookup(thread, oldName)
-		time.Sleep(tooLong)
+		faketime.Sleep(tooLong)
 		r.reload()
 		r.table.NoteLookup(thread, newName, 7)
 		r.wantRetry(thread, false)
 		r.table.NoteLookup(thread, oldName, r.ino)
 		r.wantRetry(thread, true)
 
-		time.Sleep(tooLong)
+		faketime.Sleep(tooLong)
 		r.table.NoteLookup(thread, oldName, r.ino) // a later system call
 		r.wantRetry(thread, false)
 	})
@@ -165,7 +165,7 @@ func TestThreadsThatNeverRetryDoNotPileUp(t *testing.T) {
 	runWithRig(t, func(r *rig) {
 		r.table.HoldDuringOpen(thread)
 		for i := range uint32(10 * maxCalls) {
-			time.Sleep(MaxRetryTime / 10)
+			faketime.Sleep(MaxRetryTime / 10)
 			r.table.Add(1000 + i)
 		}
 		if n := len(r.table.Export()); n > maxCalls {
@@ -180,7 +180,7 @@ func TestPinEndsWithItsSystemCall(t *testing.T) {
 	for name, end := range map[string]func(r *rig){
 		"reply":           func(r *rig) { r.table.NoteReply(thread, fuse.OK) },
 		"another ESTALE":  func(r *rig) { r.table.Add(thread) },
-		"thread vanishes": func(*rig) { time.Sleep(tooLong) },
+		"thread vanishes": func(*rig) { faketime.Sleep(tooLong) },
 		"second pin": func(r *rig) {
 			r.pin()
 			r.table.NoteReply(thread, fuse.OK)
@@ -192,7 +192,7 @@ func TestPinEndsWithItsSystemCall(t *testing.T) {
 		},
 		"long wait for the lock": func(r *rig) {
 			opened := r.table.HoldDuringOpen(thread)
-			time.Sleep(tooLong)
+			faketime.Sleep(tooLong)
 			r.wantPinned(true)
 			r.wantRetry(thread, true)
 			opened()

@@ -180,10 +180,10 @@ func TestSilentHostCostsASecondOnce(t *testing.T) {
 		r.silentSession = 2
 		r.mustRead(r.request(1), outcome{writers: 200, queries: 3, filesAsked: 300, time: time.Second})
 		r.mustRead(r.request(1), outcome{writers: 200})
-		time.Sleep(questionTime)
+		faketime.Sleep(questionTime)
 		r.mustRead(r.request(1), outcome{writers: 200, queries: 1, filesAsked: 100, time: silentHostWait})
 
-		time.Sleep(questionTime)
+		faketime.Sleep(questionTime)
 		r.silentSession = 0
 		r.mustRead(r.request(1), outcome{writers: 300, queries: 1, filesAsked: 100, time: roundTrip})
 	})
@@ -195,7 +195,7 @@ func TestUnusedAnswersAreForgotten(t *testing.T) {
 		if known := r.cache.Export(); len(known) != 100 {
 			t.Fatalf("%d writers are known after a read, want 100", len(known))
 		}
-		time.Sleep(3 * keepTime)
+		faketime.Sleep(3 * keepTime)
 		if known := r.cache.Export(); len(known) != 0 {
 			t.Errorf("%d writers are still known, want none", len(known))
 		}

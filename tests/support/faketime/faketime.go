@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // maxProcsMu keeps a parallel test from restoring GOMAXPROCS while another test relies on it.
@@ -26,4 +27,12 @@ func Test(t *testing.T, test func(*testing.T)) {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	}
 	synctest.Test(t, test)
+}
+
+// Sleep advances the fake clock, and then waits until all other goroutines are blocked. After
+// time.Sleep alone, a test races with every timer that is due at the same instant. Only the test's
+// own goroutine may call it.
+func Sleep(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
 }
