@@ -33,7 +33,7 @@ var losses = map[string]func(r *fenceRig, l *lockd.Lock){
 	"revoke": func(r *fenceRig, l *lockd.Lock) { r.revokeFirst(l.Ino()) },
 	"ttl": func(r *fenceRig, l *lockd.Lock) {
 		r.must(r.h.Convert(call(1), l, lockd.Request{Mode: l.Mode(), TTL: time.Millisecond}))
-		faketime.Sleep(time.Millisecond)
+		time.Sleep(time.Millisecond) // one test calls this in a goroutine
 	},
 	"drain": func(r *fenceRig, _ *lockd.Lock) {
 		ctx := r.ctx(0)
