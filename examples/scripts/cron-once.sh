@@ -3,8 +3,8 @@
 #
 #   0 3 1 * *  lockfs run --once-per month /locks/report -- /usr/local/bin/report
 #
-# The other hosts exit with 0 if the job is still running or has succeeded. The file's value records
-# when it started.
+# The other hosts wait for the outcome, and exit with 0 if the job has succeeded. The file's value
+# records when it started.
 #
 # What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates a
 # running job. No host repeats it in that period, unless you add --retry-failed.

@@ -95,6 +95,9 @@ type Record struct {
 	Overdue     time.Time `json:"overdue"`
 }
 
+// WouldRecordEnd reports whether the run records its end, unless it is killed or loses its lock.
+func (r Record) WouldRecordEnd() bool { return r.Token != 0 && !r.NoFork }
+
 // Finish records the end of the run.
 func (r *Record) Finish(end time.Time, exitCode int) {
 	r.End, r.ExitCode = end.Truncate(time.Second), &exitCode

@@ -64,6 +64,8 @@ func (f File) outcomeWithoutEnd(r Record, start Start) State {
 		return Running
 	case f.IsInvalid:
 		return Interrupted
+	case !r.equal(start) && r.WouldRecordEnd():
+		return Interrupted // the run never wrote the value, or a later write cleared the invalid mark
 	}
 	return Unknown
 }
@@ -81,12 +83,6 @@ func (f File) Status() Status {
 		s.Outcome = s.LastRun.Outcome
 	} else {
 		s.Record = Record{Start: start, LastSuccess: r.LastSuccess, CountedFrom: r.CountedFrom, Overdue: r.Overdue}
-	}
-
-	wouldRecordEnd := r.Token != 0 && !r.NoFork
-	if s.LastRun.Outcome == Unknown && !r.equal(start) && wouldRecordEnd {
-		// The run never wrote the value, or a later write cleared the invalid mark.
-		s.LastRun.Outcome = Interrupted
 	}
 
 	if s.Outcome == OK {

@@ -50,9 +50,10 @@ func newCommand() (*cobra.Command, *options) {
   lockfs run --once-per 1d /locks/backup -- backup      # in every host's crontab
   lockfs run --slots 2 /locks/restart -- restart-me     # on every host: two at a time`,
 		Annotations: map[string]string{"exit": `  N    CMD's exit code, or 128+N if it was killed by signal N
-  0    with --once-per, also if this period's run has succeeded or is still running
+  0    with --once-per, also if another call's run in this period has succeeded (or the code set
+       with -E)
   1    not granted in time, or the orphan lock has a different mode (or the code set with -E);
-       with --once-per, also if CMD was skipped although this period's run has not succeeded
+       with --once-per, also if CMD was skipped and this period's run has not succeeded
   64   usage error, --grace is too long, or DIR has a different number of slots
   65   waiting would deadlock, or no permission for the mode;
        with --once-per, also if PATH belongs to another job, or a restore has lost its record
@@ -72,6 +73,9 @@ func newCommand() (*cobra.Command, *options) {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			supervise.SurviveBrokenPipes()
 			o.hasGrace = cmd.Flags().Changed("grace")
+			if cmd.Flags().Changed("conflict-exit-code") {
+				o.schedule.skipCode = int(o.waitFlags.ConflictCode)
+			}
 			argv, err := o.parseArguments(args)
 			if err != nil {
 				return err
@@ -97,7 +101,7 @@ func newCommand() (*cobra.Command, *options) {
 	f.BoolVar(&o.reentrant, "reentrant", false, "share the lock if the caller already holds it")
 	o.waitFlags.Register(f)
 	f.BoolVarP(&o.closeInChild, "close", "o", false, "do not pass the descriptor to CMD")
-	f.BoolVarP(&o.noFork, "no-fork", "F", false, "execute CMD without forking; nothing stops it if the lock is lost")
+	f.BoolVarP(&o.noFork, "no-fork", "F", false, "execute CMD without forking; only the default fence stops it if the lock is lost")
 	f.FuncP("command", "c", "run `STRING` in the shell ($SHELL or /bin/sh)", func(s string) error {
 		o.setShellCommand(s)
 		return nil

@@ -24,8 +24,8 @@
 //     supervise
 //   - --reentrant: reentrant.go, enclosing_runs.go
 //   - --persistent, --adopt: persistent.go, delayed_signals.go
-//   - --once-per: schedule.go, once_per.go, job_file.go, job_skip.go, job_restore.go; the calendar
-//     is in package internal/period, and the format of the file in package lockd/job
+//   - --once-per: schedule.go, once_per.go and job_*.go; the calendar is in package
+//     internal/period, and the format of the file in package lockd/job
 //   - --max-outage: max_outage.go; `lockfs hold`: hold.go, hold_messages.go and owner.go; both use
 //     hold_options.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client

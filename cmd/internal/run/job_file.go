@@ -81,7 +81,8 @@ func readJobFile(fd int) (job.File, error) {
 			record, recordErr := readAttribute(fd, job.Attribute)
 			history, historyErr := readAttribute(fd, job.HistoryAttribute)
 			value, err := ioc.GetValue(fd)
-			if err := cmp.Or(recordErr, historyErr, err); err != nil || value.Generation == before.Generation {
+			isUnchanged := value.Generation == before.Generation && value.Valid == before.Valid
+			if err := cmp.Or(recordErr, historyErr, err); err != nil || isUnchanged {
 				return job.File{Value: value.Data, Attribute: record, History: history, IsInvalid: !value.Valid}, err
 			}
 		}

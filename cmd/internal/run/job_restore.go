@@ -14,7 +14,7 @@ import (
 // have run after the snapshot was saved, even if the snapshot lacks its file. An operator allows a
 // run by writing the file's value. The caller holds the lock on fd.
 func (j *periodicJob) checkRestore(fd int) error {
-	restoredAt, err := WithSignalsBlocked(func() (time.Time, error) { return readRestoreTime(fd) })
+	restoredAt, err := readRestoreTime(fd)
 	if err != nil {
 		return exit.Of("run", j.path, err)
 	}
@@ -37,7 +37,7 @@ func (j *periodicJob) checkRestore(fd int) error {
 
 // readRestoreTime returns when the cluster that serves fd was restored, or the zero time.
 func readRestoreTime(fd int) (time.Time, error) {
-	text, err := readAttribute(fd, state.XattrPrefix+"restored")
+	text, err := WithSignalsBlocked(func() ([]byte, error) { return readAttribute(fd, state.XattrPrefix+"restored") })
 	if err != nil || len(text) == 0 {
 		return time.Time{}, err
 	}

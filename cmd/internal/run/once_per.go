@@ -1,7 +1,6 @@
 package run
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"os"
@@ -29,8 +28,9 @@ type periodicJob struct {
 	argv     []string
 	calledAt time.Time // determines which period this call is for
 
-	lastRun    job.Status  // as last read; a run without a result is running, unless it was killed
+	lastRun    job.Status  // as last read
 	recentRuns job.History // as last read, including lastRun
+	periodRun  job.Run     // the run that has used up this call's period, if there is one
 	record     job.Record  // the record of this call's run
 	history    job.History // the earlier runs
 	// unconfirmedValue is a value that this invocation tried to commit, without learning whether
@@ -39,7 +39,6 @@ type periodicJob struct {
 
 	hasSeenDaemon bool
 	outageStart   time.Time // zero if the last read succeeded
-	firstRefusal  time.Time // when the first attempt failed, with -n
 	showsNotes    bool
 	lastNote      string
 }
@@ -47,7 +46,7 @@ type periodicJob struct {
 // Reasons for not starting the command.
 var (
 	errHasRun     = errors.New("the job has run in this period")
-	errRunning    = errors.New("the job's lock is held, and this period's run has not succeeded yet")
+	errRunning    = errors.New("the outcome of this period's run is not known yet")
 	errPeriodOver = errors.New("the period is over")
 )
 
@@ -58,10 +57,6 @@ const (
 	// outageRetryTimeout is how long `lockfs run` keeps trying during an outage if neither -n nor
 	// -w is set.
 	outageRetryTimeout = 5 * time.Minute
-	// raceTimeout limits how long `lockfs run --once-per -n` retries when several hosts start the
-	// same job together. The host that wins the lock needs a moment to record the start. The others
-	// wait for that record, so that they can skip the job instead of failing.
-	raceTimeout = 2 * time.Second
 )
 
 // runOncePer runs a command, unless some host has already started it in the current period.
@@ -135,9 +130,11 @@ func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) 
 	}
 	if binary, err = j.startUnderLock(h); err != nil {
 		j.options.outage.releaseKey()
-		// Release explicitly, because a plain close would invalidate the value. This fails
-		// harmlessly if the lock was lost.
-		_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
+		// A plain close invalidates the value. That is right only if our start may be recorded,
+		// because other calls would wait for its outcome. The release fails if the lock was lost.
+		if j.unconfirmedValue == nil {
+			_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
+		}
 		unix.Close(h.fd)
 	}
 	return h, binary, err
@@ -154,8 +151,7 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	}
 
 	now := j.now()
-	j.noteRuns(file)
-	if err := j.checkMayStart(file, now); err != nil {
+	if err := j.checkMayStart(fd, file, now); err != nil {
 		return "", err
 	}
 	if err := j.checkRestore(fd); err != nil {
@@ -247,94 +243,16 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 	return file, nil
 }
 
-func (j *periodicJob) noteRuns(file job.File) {
-	j.lastRun = file.Status()
-	j.recentRuns, _ = file.Runs() // without a history, the last run and the last success decide
-}
-
-// checkUnlocked reads the job's lock file without locking it, and returns an error if the job
-// should not be started. It may see stale data, so a nil result must be confirmed under the lock.
-//
-// With --retry-failed, it returns errRunning if another process is running the job for this period.
-// The caller should then poll for the outcome instead of queuing for the lock. A queued request
-// would count as a long wait in the metrics, and would trigger the holder's --on-blocking signal.
-func (j *periodicJob) checkUnlocked(fd int) error {
-	file, err := j.read(fd)
-	if err != nil {
-		return err
-	}
-	file.IsLocked = !file.IsInvalid
-	j.noteRuns(file)
-	err = j.checkMayStart(file, j.now())
-	// A run's outcome is worth waiting for even after its period has ended.
-	mayWait := err == nil || (errors.Is(err, errPeriodOver) && j.lastRun.Outcome == job.Running)
-	if !j.retriesFailed || !mayWait {
-		return err
-	}
-	if j.isLastRunInPeriod() && isHeldExclusively(fd) {
-		return errRunning
-	}
-	return err
-}
-
-// checkMayStart returns an error if the job must not start. The usual reasons are that it has
-// already run in the current --once-per period, or that the period ended while this process was
-// waiting.
-func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
-	start, err := job.ParseValue(file.Value)
-	if err != nil {
-		return &exit.Error{Op: "run", Path: j.path, What: err.Error(), Code: exit.Refused,
-			Do: "give the job a file of its own, or empty this one: true >" + j.path}
-	}
-	mayRepeat := j.retriesFailed && (j.lastRun.Outcome.IsFailure() || j.lastRun.Outcome == job.Running)
-	switch periods := j.period.Since(start.StartTime, j.calledAt); {
-	case start.StartTime.IsZero():
-	case j.period.Since(start.StartTime, now) < -1:
-		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
-			What: "the last start is recorded for " + start.StartTime.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
-			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
-	case periods < 0 && j.hasMissedPeriod(now):
-		return errPeriodOver
-	case periods < 0, periods == 0 && !mayRepeat:
-		if !bytes.Equal(file.Value, j.unconfirmedValue) {
-			j.unconfirmedValue = nil // another call has used the period
-		}
-		return errHasRun
-	}
-	if j.period.Between(j.calledAt, now) > 0 {
-		return errPeriodOver
-	}
-	return nil
-}
-
-// hasMissedPeriod reports whether the job was skipped in the period in which this process started.
-// With --retry-failed, a failed run counts as skipped too. The caller has found that the job has
-// already started in a later period.
-func (j *periodicJob) hasMissedPeriod(now time.Time) bool {
-	for _, r := range j.recentRuns {
-		if j.period.Since(r.StartTime, j.calledAt) == 0 {
-			return j.retriesFailed && r.Outcome.IsFailure()
-		}
-	}
-	// If the period is not over by this host's clock, the other host's clock is merely ahead.
-	return j.period.Between(j.calledAt, now) > 0 && j.period.Since(j.lastRun.LastSuccess, j.calledAt) != 0
-}
-
-func (j *periodicJob) isLastRunInPeriod() bool {
-	return j.period.Since(j.lastRun.StartTime, j.calledAt) == 0
-}
-
 // shouldRetry reports whether to make another attempt after one that failed with err.
 func (j *periodicJob) shouldRetry(err error) bool {
 	waiting := j.options.waitFlags
 	switch {
 	case waiting.NoWait:
-		j.firstRefusal = cmp.Or(j.firstRefusal, time.Now())
-		return j.mayBeLosingRace(err) && time.Since(j.firstRefusal) < raceTimeout
+		return false
 	case waiting.Limit > 0 && time.Since(commandStart) >= waiting.Limit:
 		return false
 	case errors.Is(err, errRunning):
-		j.note("waiting for the outcome of the run " + j.describeStart(j.lastRun.Start))
+		j.note("waiting for the outcome of the run " + j.describeStart(j.periodRun.Start))
 		return true
 	case errors.Is(err, errHeldDirectory):
 		j.note("waiting for the hold to end")
@@ -362,35 +280,24 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	return true
 }
 
-// mayBeLosingRace reports whether err could be caused by another process that is just starting the
-// job. Such a process holds the lock before it records the start, so the caller should retry
-// briefly to learn whether the job can be skipped.
-func (j *periodicJob) mayBeLosingRace(err error) bool {
-	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records a result
-	if errors.Is(err, errRunning) {
-		return !isRunning
-	}
-	if !isBusy(err) || isOutage(j.path, err) {
-		return false
-	}
-	return !isRunning || j.isLastRunInPeriod()
-}
-
 func isDaemonDown(err error) bool {
 	return errors.Is(err, lockfile.ErrNotMounted) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
 }
 
 // notStartedError returns the final result of a `lockfs run --once-per` invocation that did not
-// start the command. The result is nil if this period's run has succeeded or is still running.
+// start the command. The result is nil only if this period's run has succeeded.
 func (j *periodicJob) notStartedError(err error) error {
 	waiting, notStarted := j.options.waitFlags, j.argv[0]+" was not started"
-	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
 	switch {
 	case j.unconfirmedValue != nil:
 		return &exit.Error{Op: "run", Path: j.path, What: "the cluster has not confirmed the record of the start", Do: j.adviseOnUsedPeriod(), Code: exit.Lost}
-	case errors.Is(err, errHasRun), hasLostRace:
+	case errors.Is(err, errHasRun):
 		j.warnUnlessWritable()
 		return j.skipResult()
+	case errors.Is(err, errPeriodOver) && j.periodRun.Outcome == job.Running:
+		return &exit.Error{Op: "run", Path: j.path, Code: int(waiting.ConflictCode),
+			What: "the period has ended, and the run " + j.describeStart(j.periodRun.Start) + " has no outcome yet",
+			Do:   notStarted + " here; see lockfs jobs"}
 	case errors.Is(err, errPeriodOver) && j.retriesFailed:
 		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended without a successful run", Code: int(waiting.ConflictCode),
 			Do: notStarted + " here; see lockfs jobs --history"}
@@ -401,6 +308,7 @@ func (j *periodicJob) notStartedError(err error) error {
 		return &exit.Error{Op: "run", Path: j.path, What: cmp.Or(describeNoContact(j.path), control.NoResponseReason),
 			Do: notStarted + " here; see lockfs status", Code: exit.Lost}
 	case errors.Is(err, errRunning):
+		j.warnUnlessWritable()
 		return waiting.Error("run", j.path, unix.ETIMEDOUT)
 	case isBusy(err):
 		return waiting.Error("run", j.path, err)

@@ -22,6 +22,7 @@ type schedule struct {
 	overdueAfter  time.Duration // 0 means two periods
 	retriesFailed bool
 	keepsOutput   bool
+	skipCode      int                // the exit code after another call's success: that of -E, or else 0
 	capture       *supervise.Capture // nil without --keep-output
 	zone          *time.Location
 }

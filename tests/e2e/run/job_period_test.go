@@ -18,6 +18,17 @@ func TestEarlyTimerWaitsForItsPeriod(t *testing.T) {
 	sh.MustRun(`test "$started" -ge $next`)
 }
 
+func TestWaitForTheOutcomeEndsWithThePeriod(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(harness.Start(t, "lock"))
+	// On a slow machine, the second call falls into the next period, and waits for the lock instead.
+	sh.MustRun(`job() { $BIN run --once-per 2s $M/job sh -c ': >started; until [ -e go ]; do sleep 0.02; done'; }
+		until job; do :; done & first=$!
+		await test -e started`)
+	mustContain(t, sh.MustExit(1, "job"), "the period has ended")
+	sh.MustRun("touch go; wait $first")
+}
+
 func TestJobWaitsForAnOperatorAfterARestore(t *testing.T) {
 	t.Parallel()
 	// Each period starts two hours before the test, so that none ends during it.

@@ -1,0 +1,183 @@
+package run
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/lockd/job"
+)
+
+// This file decides from a job's file whether a --once-per call starts the command, waits for
+// another run, or is skipped.
+
+// checkUnlocked reads the job's file without locking it, and returns an error if the job should not
+// be started. A nil result must be confirmed under the lock.
+func (j *periodicJob) checkUnlocked(fd int) error {
+	file, err := j.read(fd)
+	if err != nil {
+		return err
+	}
+
+	// Asking for the lock's holder can take a round trip, so do that only if the answer matters. Read
+	// the file again afterward, because a run records its end just before it releases the lock.
+	last := file.Status()
+	isUnsettled := !last.StartTime.IsZero() && last.Outcome != job.OK && j.period.Since(last.StartTime, j.calledAt) <= 0
+	if isUnsettled {
+		isLocked := isHeldExclusively(fd)
+		if file, err = j.read(fd); err != nil {
+			return err
+		}
+		file.IsLocked = isLocked
+	}
+	return j.checkMayStart(fd, file, j.now())
+}
+
+// checkMayStart returns an error if the job must not start. The usual reasons are that it has
+// already run in this call's period, or that the period has ended while the call was waiting.
+//
+// If the error is errRunning, the caller should poll for the outcome instead of queuing for the
+// lock. A queued request would count as a long wait in the metrics, and would trigger the holder's
+// --on-blocking signal.
+func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error {
+	j.lastRun, j.periodRun = file.Status(), job.Run{}
+	j.recentRuns, _ = file.Runs() // without a history, the last run and the last success decide
+
+	start, err := job.ParseValue(file.Value)
+	if err != nil {
+		return &exit.Error{Op: "run", Path: j.path, What: err.Error(), Code: exit.Refused,
+			Do: "give the job a file of its own, or empty this one: true >" + j.path}
+	}
+	switch periods := j.period.Since(start.StartTime, j.calledAt); {
+	case start.StartTime.IsZero(), periods > 0:
+	case j.period.Since(start.StartTime, now) < -1:
+		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
+			What: "the last start is recorded for " + start.StartTime.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
+			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
+	case periods < 0 && j.hasMissedPeriod(now):
+		return errPeriodOver
+	default:
+		err = j.checkUsedPeriod(fd, file, j.retriesFailed && periods == 0)
+	}
+
+	hasMoreToDo := err == nil || errors.Is(err, errRunning)
+	if hasMoreToDo && j.period.Between(j.calledAt, now) > 0 {
+		return errPeriodOver
+	}
+	return err
+}
+
+// checkUsedPeriod is checkMayStart for a period that already has a run.
+func (j *periodicJob) checkUsedPeriod(fd int, file job.File, mayRepeatFailure bool) (err error) {
+	if j.periodRun, err = j.findPeriodRun(fd, file); err != nil {
+		return err
+	}
+	if mayRepeatFailure && j.periodRun.Outcome.IsFailure() {
+		if file.IsLocked { // by the next attempt, or by what is left of the last one
+			return errRunning
+		}
+		return nil
+	}
+
+	if j.unconfirmedValue != nil && bytes.Equal(file.Value, j.unconfirmedValue) {
+		return errHasRun
+	}
+	j.unconfirmedValue = nil // another call has used the period
+
+	if err := j.checkIsSameJob(); err != nil {
+		return err
+	}
+	if j.periodRun.Outcome != job.Running {
+		return errHasRun
+	}
+	if j.isCalledBy(j.periodRun) {
+		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
+			What: "this call is part of the job's run, and would wait for itself", Do: "each job needs a file of its own"}
+	}
+	return errRunning
+}
+
+// isCalledBy reports whether this process was started by the command of a run of its own job.
+func (j *periodicJob) isCalledBy(run job.Run) bool {
+	if os.Getenv("LOCKFS_TOKEN") != strconv.FormatUint(run.Token, 10) {
+		return false
+	}
+	file, err := lockFileOf(j.path)
+	return err == nil && os.Getenv("LOCKFS_PATH") == pathForSuffixes(file)
+}
+
+// findPeriodRun returns the run that has used up this call's period. That is the last one, unless a
+// host whose clock is ahead has already started the next period's. Its outcome is Running as long as
+// another one may still be recorded.
+func (j *periodicJob) findPeriodRun(fd int, file job.File) (job.Run, error) {
+	isOfPeriod := func(r job.Run) bool { return j.period.Since(r.StartTime, j.calledAt) == 0 }
+	if i := slices.IndexFunc(j.recentRuns, isOfPeriod); i >= 0 && !j.isLastRunInPeriod() {
+		return j.recentRuns[i], nil
+	}
+
+	run := j.lastRun.Run(j.lastRun.Outcome)
+	switch {
+	case run.Outcome == job.Interrupted && file.IsLocked && isListedAsRunning(j.path):
+		run.Outcome = job.Running
+	case run.Outcome == job.Unknown && j.lastRun.WouldRecordEnd():
+		// Either the command has released its lock early, or the run is one of a restored snapshot.
+		restoredAt, err := readRestoreTime(fd)
+		if err != nil {
+			return run, exit.Of("run", j.path, err)
+		}
+		if run.StartTime.After(restoredAt) {
+			run.Outcome = job.Running
+		}
+	}
+	return run, nil
+}
+
+// isListedAsRunning asks the daemon whether a job is running. Its file alone cannot tell, because an
+// outage marks the value invalid even if the command survives it under --max-outage.
+func isListedAsRunning(path string) bool {
+	outcome := queryMount(pathForSuffixes(path), func(m control.Mount, path string) string {
+		_, rel, _ := control.Locate("run", path) // queryMount has located it
+		list, _ := m.Jobs("run", rel)            // on error, the file's record stands
+		if len(list.Jobs) != 1 {
+			return ""
+		}
+		return cmp.Or(list.Jobs[0].Get("last-run"), list.Jobs[0].Get("state"))
+	})
+	return job.State(outcome) == job.Running
+}
+
+// checkIsSameJob returns an error if the last run belongs to another job. This call's command would
+// then never run, and that run's success would pass for its own.
+func (j *periodicJob) checkIsSameJob() error {
+	last := j.lastRun
+	text := "skipped: the job was started " + j.describeStart(last.Start)
+	if last.Period != "" && last.Period != j.period.String() {
+		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
+			What: fmt.Sprintf("%s, but with the period %s, not %v", text, last.Period, j.period), Do: "each job needs a file of its own"}
+	}
+	return nil
+}
+
+// hasMissedPeriod reports whether the job was skipped in the period in which this process started.
+// With --retry-failed, a failed run counts as skipped too. The caller has found that the job has
+// already started in a later period.
+func (j *periodicJob) hasMissedPeriod(now time.Time) bool {
+	for _, r := range j.recentRuns {
+		if j.period.Since(r.StartTime, j.calledAt) == 0 {
+			return j.retriesFailed && r.Outcome.IsFailure()
+		}
+	}
+	// If the period is not over by this host's clock, the other host's clock is merely ahead.
+	return j.period.Between(j.calledAt, now) > 0 && j.period.Since(j.lastRun.LastSuccess, j.calledAt) != 0
+}
+
+func (j *periodicJob) isLastRunInPeriod() bool {
+	return j.period.Since(j.lastRun.StartTime, j.calledAt) == 0
+}
