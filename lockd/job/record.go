@@ -81,6 +81,8 @@ type Record struct {
 	// from later ones, even if they start in the same second. Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
 	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
+	// Command is the [Checksum] of the command line. Version 0.13 does not record it.
+	Command string `json:"command,omitempty"`
 	// PreviousFailure is the outcome of the run before this one, if that was Failed or Interrupted.
 	// Version 0.7 does not record it.
 	PreviousFailure State `json:"previous-failure,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
@@ -158,11 +159,30 @@ func isListedAsRunning(path string) bool {
 func (j *periodicJob) checkIsSameJob() error {
 	last := j.lastRun
 	text := "skipped: the job was started " + j.describeStart(last.Start)
-	if last.Period != "" && last.Period != j.period.String() {
-		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
-			What: fmt.Sprintf("%s, but with the period %s, not %v", text, last.Period, j.period), Do: "each job needs a file of its own"}
+	e := &exit.Error{Op: "run", Path: j.path, Code: exit.Refused, Do: "each job needs a file of its own"}
+	switch {
+	case last.Period != "" && last.Period != j.period.String():
+		e.What = fmt.Sprintf("%s, but with the period %s, not %v", text, last.Period, j.period)
+	case last.HasOtherCommand(hostName(j.path), j.commandChecksum()):
+		e.What = text + ", but with another command"
+		e.Do += "; if the arguments vary, as with $(date), let the job expand them: -c 'COMMAND'"
+	default:
+		return nil
 	}
-	return nil
+	return e
+}
+
+// commandChecksum identifies the command. It is the same under cron and in a terminal, although
+// $SHELL and $PATH differ between them.
+func (j *periodicJob) commandChecksum() string {
+	if j.options.shell != nil {
+		return job.Checksum(j.argv[1:])
+	}
+	argv := slices.Clone(j.argv)
+	if binary, err := findProgram(argv[0]); err == nil {
+		argv[0], _ = filepath.Abs(binary) // without a working directory, the arguments decide
+	}
+	return job.Checksum(argv)
 }
 
 // hasMissedPeriod reports whether the job was skipped in the period in which this process started.

@@ -167,6 +167,7 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	}
 	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.StartTime)))
 	j.record.Token, j.record.NoFork = h.token, j.options.noFork
+	j.record.Command = j.commandChecksum()
 	j.loadHistory(fd, file)
 
 	if binary, err = findProgram(j.argv[0]); err == nil {

@@ -199,12 +199,13 @@ func TestWaitingRetryFailsIfItsPeriodNeverSucceeded(t *testing.T) {
 	sh := newSite(t).shell(startSingleHost(t, "lock"))
 	sh.MustRun(`retry() { exec $BIN run --once-per 1d --starting-at $start --retry-failed "$@"; }
 		start=$(date -ud '-2 hours' +%H:%M)
-		(TZ=UTC retry $M/job sh -c ': >started; until [ -e go ]; do sleep 0.02; done; exit 3') & first=$!
+		command='echo >>started; until [ -e go ]; do sleep 0.02; done; exit 3'
+		(TZ=UTC retry $M/job -c "$command") & first=$!
 		await test -e started
-		(TZ=UTC retry --verbose $M/job touch again 2>waiter) & waiter=$!
+		(TZ=UTC retry --verbose $M/job -c "$command" 2>waiter) & waiter=$!
 		await grep -qs 'waiting for the outcome' waiter; kill -STOP $waiter; touch go`)
 	sh.MustExit(3, "wait $first")
 	sh.MustRun(`echo "started $(date -Iseconds -ud tomorrow) on other" >$M/job; kill -CONT $waiter`)
 	sh.MustExit(1, "wait $waiter")
-	mustContain(t, sh.MustRun("test ! -e again && cat waiter"), "the period has ended without a successful run")
+	mustContain(t, sh.MustRun("test $(wc -l <started) = 1 && cat waiter"), "the period has ended without a successful run")
 }

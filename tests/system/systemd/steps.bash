@@ -585,13 +585,13 @@ test_changed_address() {
 # each of two minutes. The crontab line comes from the README, with a shorter period.
 test_once_per() {
 	local job=/usr/local/bin/backup output
-	printf '#!/bin/sh\necho "$1 $(date +%%R)" >>/run/backups\n' | install /dev/stdin "$root$job"
-	sed -n 's/^0 3 \(.*--once-per\) 1d\(.*\)/* * \1 1m\2 cron/p' README.md | sed s,/usr/local/bin/lockfs,/usr/bin/lockfs, | grep . | on crontab -
+	printf '#!/bin/sh\necho "${CALLER:-cron} $(date +%%R)" >>/run/backups\n' | install /dev/stdin "$root$job"
+	sed -n 's/^0 3 \(.*--once-per\) 1d\(.*\)/* * \1 1m\2/p' README.md | sed s,/usr/local/bin/lockfs,/usr/bin/lockfs, | grep . | on crontab -
 	await prints cron on cat /run/backups
 	output=$(on_peer run --once-per 1m /run/host2/backup echo twice)
 	[ -z "$output" ]
 	on crontab -r
-	on systemd-run --unit backup --on-calendar '*:*:0/5' --timer-property AccuracySec=1 lockfs run --once-per 1m /locks/backup -- $job timer
+	on systemd-run --unit backup --on-calendar '*:*:0/5' --timer-property AccuracySec=1 --setenv CALLER=timer lockfs run --once-per 1m /locks/backup -- $job
 	await prints timer on cat /run/backups
 	on systemctl stop backup.timer
 	[ "$(on cat /run/backups | cut -d' ' -f2 | uniq | wc -l)$(on cat /run/backups | wc -l)" = 22 ]
