@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/lockd/job"
 )
 
@@ -39,14 +40,17 @@ but are counted if they need attention. The states are:
 from the latest unsuccessful run that stored any; see lockfs run --keep-output. Only root and the
 user who ran the job can read it.
 
-To retire a job, remove its file.`,
+--reset lets the job at PATH run again in this period: the next lockfs run starts it, on any host.
+It also clears a failure, and keeps the history. It waits for the job's lock, so for a run that is
+still going, or a hold. To retire a job, remove its file.`,
 		Example: `  lockfs jobs --check --quiet             # in a crontab: cron mails only if something is wrong
   lockfs jobs --history /locks/backup
-  lockfs jobs --output /locks/backup`,
+  lockfs jobs --output /locks/backup
+  lockfs jobs --reset /locks/backup       # then start the job as usual`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "1   with --check: a job has failed, was interrupted or is overdue",
 			"64  PATH is required because there are several mounts", "65  no permission to see PATH, the list is incomplete, or an attribute is malformed",
-			"66  PATH cannot be opened, or has no stored output",
+			"66  PATH cannot be opened, or has no stored output, or no job to reset",
 			"69  PATH is not in a lockfs mount, or its daemon is not running",
 			"74  this host cannot reach its cluster, so the list may be out of date"),
 	}
@@ -55,15 +59,22 @@ To retire a job, remove its file.`,
 	isQuiet := cmd.Flags().BoolP("quiet", "q", false, "list only the jobs that need attention, and print nothing if there are none")
 	showsHistory := cmd.Flags().Bool("history", false, "list the recent runs")
 	showsOutput := cmd.Flags().Bool("output", false, "print the stored output of the job at PATH")
+	isReset := cmd.Flags().Bool("reset", false, "let the job at PATH run again in this period")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		hasOtherOption := *showsHistory || *isCheck || *isQuiet || *asJSON
 		if *showsOutput && (len(args) == 0 || hasOtherOption) {
 			return exit.Usagef("jobs", "--output needs the PATH of one job, and no other option")
 		}
+		if *isReset && (firstArgument(args) == "" || hasOtherOption || *showsOutput) {
+			return exit.Usagef("jobs", "--reset needs the PATH of one job, and no other option")
+		}
 		m, path, err := findTreePath("jobs", firstArgument(args))
 		if err != nil {
 			return err
+		}
+		if *isReset {
+			return run.ResetJob(m.PathInMount(path))
 		}
 
 		fault := m.DescribeStaleView()

@@ -22,17 +22,19 @@ func textOf(r Record) []byte {
 // These helpers apply the steps of a run to a File, in the order that `lockfs run` takes them.
 
 func (f File) announce(s Start) File {
-	f.Attribute = textOf(f.NextRecord("1d", s, 2*day))
+	r := f.NextRecord("1d", s, 2*day)
+	r.Token = f.Generation + 1
+	f.Attribute = textOf(r)
 	return f
 }
 
 func (f File) begin(s Start) File {
-	return File{Value: s.Value(), Attribute: f.announce(s).Attribute}
+	return File{Value: s.Value(), Generation: f.Generation + 1, Attribute: f.announce(s).Attribute}
 }
 
 func (f File) end(exitCode int) File {
 	r, _ := ParseRecord(f.Attribute)
-	if bytes.Equal(f.Value, r.Value()) {
+	if f.Generation != r.PreviousGeneration {
 		r.Previous = nil
 	}
 	r.Finish(r.StartTime, exitCode)
@@ -43,7 +45,14 @@ func (f File) end(exitCode int) File {
 func (f File) locked() File           { f.IsLocked = true; return f }
 func (f File) keyed() File            { f.IsLocked, f.IsKeyed = true, true; return f }
 func (f File) killed() File           { f.IsInvalid = true; return f }
-func (f File) with(value []byte) File { f.Value = value; return f }
+func (f File) with(value []byte) File { f.Value = value; f.Generation++; f.IsInvalid = false; return f }
+
+func (f File) reset() File {
+	r, _ := ParseRecord(f.Attribute)
+	r.ResetTime = r.StartTime.Add(time.Hour)
+	f.Attribute = textOf(r)
+	return f.with([]byte(ResetValue))
+}
 
 func TestJobStateInEachScenario(t *testing.T) {
 	first := File{}.begin(startOn(0))
@@ -70,8 +79,11 @@ func TestJobStateInEachScenario(t *testing.T) {
 		"run by 0.5":                 {good.with(startOn(5).Value()).killed(), Unknown, 7},
 		"run after one by 0.5":       {good.with(startOn(5).Value()).begin(startOn(6)).locked(), Running, 7},
 		"other host, same second":    {good.with(Start{monday, "host2"}.Value()), Unknown, 2},
-		"emptied":                    {first.end(3).with(nil), Unknown, 2},
-		"emptied by the job":         {good.begin(startOn(4)).with(nil), Unknown, 6},
+		"emptied":                    {first.end(3).with(nil), Failed, 2},
+		"reset":                      {first.end(3).reset(), Unknown, 2},
+		"reset, but never started":   {File{}.announce(startOn(0)).end(69).reset(), Unknown, 2},
+		"emptied by the job":         {good.begin(startOn(4)).with(nil).end(0), OK, 6},
+		"killed, and emptied":        {first.killed().with(nil), Interrupted, 2},
 		"foreign value":              {good.with([]byte("4711")), Unknown, 2},
 	} {
 		s, due := c.file.Status(), monday.Add(c.overdueDay*day)
@@ -82,6 +94,35 @@ func TestJobStateInEachScenario(t *testing.T) {
 		if before, after := s.State(due), s.State(due.Add(time.Second)); before != c.outcome || after != late {
 			t.Errorf("%s: %s, then %s; want %s, then %s\n%s", name, before, after, c.outcome, late, c.file.Attribute)
 		}
+	}
+}
+
+func TestLastStartSurvivesEmptyingTheValue(t *testing.T) {
+	good := File{}.begin(startOn(0)).end(0)
+	for name, c := range map[string]struct {
+		file File
+		want time.Time
+	}{
+		"finished":                     {good, monday},
+		"killed":                       {File{}.begin(startOn(0)).killed(), monday},
+		"emptied every day":            {good.with(nil).begin(startOn(1)), monday.Add(day)},
+		"program is missing":           {good.announce(startOn(1)).end(69), monday},
+		"program is missing, emptied":  {good.with(nil).announce(startOn(1)).end(69), monday},
+		"program was always missing":   {File{}.announce(startOn(0)).end(69), time.Time{}},
+		"reset":                        {good.reset(), time.Time{}},
+		"program is missing, if reset": {good.reset().announce(startOn(0)).end(69), time.Time{}},
+		"started after a reset":        {good.reset().begin(startOn(0)), monday},
+	} {
+		for _, f := range []File{c.file, c.file.with(nil)} {
+			if got, err := f.LastStart(); err != nil || !got.StartTime.Equal(c.want) {
+				t.Errorf("%s, with the value %q: last start = %v, %v; want %v", name, f.Value, got.StartTime, err, c.want)
+			}
+		}
+	}
+
+	killed := good.with(nil).announce(startOn(1)).killed()
+	if got, _ := killed.LastStart(); !got.StartTime.Equal(monday) {
+		t.Errorf("a run that was killed before it wrote the value has the last start %v, want %v", got.StartTime, monday)
 	}
 }
 

@@ -66,17 +66,26 @@ func (s Start) Value() []byte {
 	return fmt.Appendf(nil, "started %s on %s\n", s.StartTime.Format(timeLayout), s.Host)
 }
 
+// ResetValue is the value of a job that an operator has allowed to start again. It has no start, but
+// unlike an empty value it cannot come from a script that only wanted the lock.
+const ResetValue = "\n"
+
 // A Record describes the last run of a job. It is stored as JSON in an extended attribute of the
 // job's file (see [Attribute]). Later versions may add keys.
 type Record struct {
 	Period string `json:"period"` // as given on the command line
 	Start
-	// Previous is the start time that the file's value contained before this run, or the zero time
-	// if the value was empty. A run may fail before it writes its own start time. If the value
-	// still matches Previous, readers know that no later run has started.
+	// Previous is the time of the last start before this run, or the zero time if there was none. A
+	// run may fail before it writes its own start time. If the value still matches Previous, readers
+	// know that no later run has started.
 	//
 	// A run that did write the value sets Previous to nil when it finishes.
 	Previous *time.Time `json:"previous,omitempty"`
+	// PreviousGeneration is the value's generation before this run. It tells a value that the run
+	// never wrote from one that was emptied later.
+	PreviousGeneration uint64 `json:"previous-generation,omitempty,string"`
+	// ResetTime is when an operator allowed the job to start again, or zero.
+	ResetTime time.Time `json:"reset,omitzero"`
 	// Token is the fencing token of the lock under which the job ran. It distinguishes this run
 	// from later ones, even if they start in the same second. Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
@@ -146,14 +155,14 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 
 func (r *Record) hasPlausibleTimes() bool {
 	return isPlausible(r.StartTime) && isPlausible(r.LastSuccess) &&
-		isPlausible(r.End) && isPlausible(r.Overdue)
+		isPlausible(r.End) && isPlausible(r.Overdue) && isPlausible(r.ResetTime)
 }
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
 
-// describes reports whether r describes the job's latest run. s is the parsed value of the job's
-// file. It must match either the run's own start or, if the run failed to write the value,
-// r.Previous.
+// describes reports whether r describes the job's latest run, given its last start. That must be
+// either the run's own start or, if the run failed to write the value, r.Previous.
 func (r Record) describes(s Start) bool {
-	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
+	isOfStart := r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
+	return isOfStart && r.ResetTime.IsZero()
 }

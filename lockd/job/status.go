@@ -29,14 +29,42 @@ func (s State) NeedsAttention() bool { return s.IsFailure() || s == Overdue }
 
 // A File is a snapshot of a job's file: its value, attributes and lock.
 type File struct {
-	Value     []byte
-	Attribute []byte
-	History   []byte
-	IsInvalid bool // the value is marked invalid
+	Value      []byte
+	Generation uint64 // of the value
+	Attribute  []byte
+	History    []byte
+	IsInvalid  bool // the value is marked invalid
 
 	IsLocked bool   // a process may be holding the lock in EX
 	Token    uint64 // fencing token of that lock; 0: unknown
 	IsKeyed  bool   // it is a --max-outage lock, which never outlasts its command by much
+}
+
+// LastStart returns when the job was last started. The value says so, unless it has been emptied.
+func (f File) LastStart() (Start, error) {
+	r, ok := ParseRecord(f.Attribute)
+	if len(f.Value) > 0 || !ok || !r.ResetTime.IsZero() {
+		return ParseValue(f.Value)
+	}
+	// A run that has ended but kept Previous could not start its command.
+	isNeverStarted := r.Previous != nil && (r.ExitCode != nil || f.Generation == r.PreviousGeneration)
+	if isNeverStarted {
+		return Start{StartTime: *r.Previous}, nil
+	}
+	return r.Start, nil
+}
+
+// IsJob reports whether a job has ever been called on the file.
+func (f File) IsJob() bool { return len(f.Value) > 0 || len(f.Attribute) > 0 }
+
+// MayLackRun reports whether the file is a job's as a restored snapshot had it, so that the job may
+// have run since without a trace. writtenAt is when the value was last written. Emptying the value
+// does not count, because any script may do that.
+func (f File) MayLackRun(restoredAt, writtenAt time.Time) bool {
+	r, _ := ParseRecord(f.Attribute)
+	hasNewValue := len(f.Value) > 0 && writtenAt.After(restoredAt)
+	hasNewRecord := r.StartTime.After(restoredAt) || r.ResetTime.After(restoredAt)
+	return f.IsJob() && !hasNewValue && !hasNewRecord
 }
 
 // A Status is what is known about a job's last run. Each job has a file, which stores a start time
@@ -47,13 +75,13 @@ type Status struct {
 	Outcome State // of the last run, so never Overdue
 	// LastRun is the run that the stored [Record] describes, or zero if no Record is stored. Unlike
 	// Outcome, it is set even if the file's contents do not match the Record, for example because
-	// someone has emptied the file.
+	// the job has been reset.
 	LastRun Run
 }
 
-// outcomeWithoutEnd infers the outcome of a run whose record r has no end time or exit code. The
-// start parameter is f.Value, as parsed by ParseValue.
-func (f File) outcomeWithoutEnd(r Record, start Start) State {
+// outcomeWithoutEnd infers the outcome of a run whose record r has no end time or exit code.
+func (f File) outcomeWithoutEnd(r Record) State {
+	start, _ := ParseValue(f.Value) // a foreign value is not the run's
 	mayHoldLock := f.IsLocked && (r.Token == 0 || f.Token <= r.Token)
 	// An invalid value proves that the run was interrupted only if the run has written the value;
 	// otherwise an earlier holder may have left the mark. An outage also marks the value invalid,
@@ -72,11 +100,11 @@ func (f File) outcomeWithoutEnd(r Record, start Start) State {
 
 // Status derives the job's status from its file.
 func (f File) Status() Status {
-	start, err := ParseValue(f.Value)
+	start, err := f.LastStart()
 	r, ok := ParseRecord(f.Attribute)
 	s := Status{Record: r, Outcome: Unknown}
 	if ok {
-		s.LastRun = r.Run(f.outcomeWithoutEnd(r, start))
+		s.LastRun = r.Run(f.outcomeWithoutEnd(r))
 	}
 
 	if ok && err == nil && r.describes(start) {
@@ -131,10 +159,10 @@ func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
 // NextRecord returns the record for a new run. The caller holds the lock.
 func (f File) NextRecord(period string, start Start, overdueAfter time.Duration) Record {
 	last := f.Status()
-	previous, _ := ParseValue(f.Value) // the caller has already rejected unparsable values
+	previous, _ := f.LastStart() // the caller has already rejected unparsable values
 	countedFrom := cmp.Or(last.CountedFrom, start.StartTime)
-	next := Record{Period: period, Start: start, Previous: &previous.StartTime, LastSuccess: last.LastSuccess,
-		CountedFrom: countedFrom, Overdue: countedFrom.Add(overdueAfter)}
+	next := Record{Period: period, Start: start, Previous: &previous.StartTime, PreviousGeneration: f.Generation,
+		LastSuccess: last.LastSuccess, CountedFrom: countedFrom, Overdue: countedFrom.Add(overdueAfter)}
 	if last.Outcome.IsFailure() {
 		next.PreviousFailure = last.Outcome
 	}

@@ -14,7 +14,7 @@ func StatusOf(v *state.View, n *state.Node) Status { return fileOf(v, n).Status(
 func RunsOf(v *state.View, n *state.Node) (History, error) { return fileOf(v, n).Runs() }
 
 func fileOf(v *state.View, n *state.Node) File {
-	f := File{Value: n.Value, IsInvalid: n.Invalid}
+	f := File{Value: n.Value, Generation: n.Generation, IsInvalid: n.Invalid}
 	f.Attribute, _ = n.Xattr(Attribute)
 	f.History, _ = n.Xattr(HistoryAttribute)
 

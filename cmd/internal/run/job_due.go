@@ -51,7 +51,7 @@ func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error 
 	j.lastRun, j.periodRun = file.Status(), job.Run{}
 	j.recentRuns, _ = file.Runs() // without a history, the last run and the last success decide
 
-	start, err := job.ParseValue(file.Value)
+	start, err := file.LastStart()
 	if err != nil {
 		return &exit.Error{Op: "run", Path: j.path, What: err.Error(), Code: exit.Refused,
 			Do: "give the job a file of its own, or empty this one: true >" + j.path}
@@ -61,7 +61,7 @@ func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error 
 	case j.period.Since(start.StartTime, now) < -1:
 		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
 			What: "the last start is recorded for " + start.StartTime.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
-			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
+			Do:   "correct the clock or time zone of the hosts; to forget the record: " + resetCommand(j.path)}
 	case periods < 0 && j.hasMissedPeriod(now):
 		return errPeriodOver
 	default:

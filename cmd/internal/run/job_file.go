@@ -83,7 +83,7 @@ func readJobFile(fd int) (job.File, error) {
 			value, err := ioc.GetValue(fd)
 			isUnchanged := value.Generation == before.Generation && value.Valid == before.Valid
 			if err := cmp.Or(recordErr, historyErr, err); err != nil || isUnchanged {
-				return job.File{Value: value.Data, Attribute: record, History: history, IsInvalid: !value.Valid}, err
+				return job.File{Value: value.Data, Generation: value.Generation, Attribute: record, History: history, IsInvalid: !value.Valid}, err
 			}
 		}
 	})
@@ -147,7 +147,7 @@ func (j *periodicJob) recordNotStarted(fd int, cause error) {
 
 // recordEnd records the command's exit code, and reports whether that succeeded.
 func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
-	j.record.Previous = nil
+	j.record.Previous, j.record.PreviousGeneration = nil, 0
 	j.record.Finish(j.now(), exitCode)
 	err := j.options.outage.underLock(func() error {
 		return repeatWhileLocked(h.fd, func() error { return j.writeEndIfCurrent(h.fd) })

@@ -6,14 +6,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/job"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// checkRestore refuses to start the job in the period in which the cluster was restored. The job may
-// have run after the snapshot was saved, even if the snapshot lacks its file. An operator allows a
-// run by writing the file's value. The caller holds the lock on fd.
-func (j *periodicJob) checkRestore(fd int) error {
+// checkRestore refuses to start the job in the period in which the cluster was restored, because it
+// may have run after the snapshot was saved. An operator allows a run by resetting the job. The
+// caller holds the lock on fd.
+func (j *periodicJob) checkRestore(fd int, file job.File) error {
 	restoredAt, err := readRestoreTime(fd)
 	if err != nil {
 		return exit.Of("run", j.path, err)
@@ -26,13 +26,13 @@ func (j *periodicJob) checkRestore(fd int) error {
 	if err != nil {
 		return exit.Of("run", j.path, err)
 	}
-	if writtenAt.After(restoredAt) {
+	if !file.MayLackRun(restoredAt, writtenAt) {
 		return nil
 	}
 	return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
 		What: "the cluster was restored at " + restoredAt.In(j.zone).Format(time.DateTime) +
 			", and its snapshot cannot tell whether the job has run in this period",
-		Do: "to allow a run: echo >" + j.path}
+		Do: "to allow a run: " + resetCommand(j.path)}
 }
 
 // readRestoreTime returns when the cluster that serves fd was restored, or the zero time.
@@ -44,13 +44,9 @@ func readRestoreTime(fd int) (time.Time, error) {
 	return time.Parse(time.RFC3339, string(text))
 }
 
-// readWriteTime returns when a file's value was last written, or the zero time if it never was.
+// readWriteTime returns when a file's value was last written.
 func readWriteTime(fd int) (time.Time, error) {
-	value, err := ioc.GetValue(fd)
-	if err != nil || value.Generation == 0 {
-		return time.Time{}, err
-	}
 	var st unix.Statx_t
-	err = unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_MTIME, &st)
+	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_MTIME, &st)
 	return time.Unix(st.Mtime.Sec, int64(st.Mtime.Nsec)), err
 }

@@ -21,7 +21,7 @@ import (
 func (j *periodicJob) skipResult() error {
 	run := j.periodRun
 	text := "skipped: the job was started " + j.describeStart(run.Start)
-	allowRun := "to allow another run: true >" + j.path
+	allowRun := "to allow another run: " + resetCommand(j.path)
 	e := &exit.Error{Op: "run", Path: j.path, Code: exit.Busy, Do: allowRun}
 
 	switch {

@@ -154,7 +154,7 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	if err := j.checkMayStart(fd, file, now); err != nil {
 		return "", err
 	}
-	if err := j.checkRestore(fd); err != nil {
+	if err := j.checkRestore(fd, file); err != nil {
 		return "", err
 	}
 
@@ -320,7 +320,7 @@ func (j *periodicJob) notStartedError(err error) error {
 }
 
 func (j *periodicJob) adviseOnUsedPeriod() string {
-	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: true >" + j.path
+	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: " + resetCommand(j.path)
 }
 
 func (j *periodicJob) describeStart(s job.Start) string {

@@ -44,7 +44,7 @@ func TestPageSaysWhatIsWrong(t *testing.T) {
 	b.awaitTexts("#held td:nth-child(3), #held td:last-child", "<i>pipeline (as root)hold, taken on host2\nfreeze")
 
 	// The history outlives the host that ran the job.
-	hosts[2].shell(t, `for code in 0 1 0 3; do true >$M/backup; lockfs run --once-per 1d --keep-output $M/backup sh -c "echo pass''word; exit $code" || test $? = $code; done
+	hosts[2].shell(t, `for code in 0 1 0 3; do echo >$M/backup; lockfs run --once-per 1d --keep-output $M/backup sh -c "echo pass''word; exit $code" || test $? = $code; done
 		lockfs jobs --output $M/backup | grep password`)
 	hosts[2].kill()
 	b.awaitTexts("#health.bad :is(#headline, #tolerance, li:last-child)",

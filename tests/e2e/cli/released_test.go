@@ -27,6 +27,11 @@ var corrections = []correction{
 		new:    `sh -c '(set -e; echo KEEP_DAYS=3; sh -c "kill \$\$") > /locks/app.env'`,
 		reason: "A killed step may not discard the output of a function or a `{ …; }` group",
 	},
+	{
+		old:    "$ true >/locks/backup",
+		new:    "$ lockfs jobs --reset /locks/backup",
+		reason: "Emptying a job's file neither lets it run again nor clears its failure",
+	},
 }
 
 func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {

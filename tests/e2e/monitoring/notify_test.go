@@ -112,7 +112,7 @@ func TestNotifyRecipe(t *testing.T) {
 
 	check := func() {
 		t.Helper()
-		first.MustRun(`true >$M/check-jobs`) // as if the next period had started
+		first.MustRun(`echo >$M/check-jobs`) // as if the next period had started
 		var calls []*harness.Pending
 		for _, sh := range shells {
 			calls = append(calls, sh.Start(`out=$(`+line+` 2>&1) && test -z "$out" || { echo "$out"; false; }`))
@@ -143,7 +143,7 @@ func TestNotifyRecipe(t *testing.T) {
 	}
 
 	// The first host cannot deliver the message, so exactly one of the others does.
-	first.MustRun(`true >$M/check-jobs; ! WEBHOOK_URL=` + server.URL + `/broken ` + line)
+	first.MustRun(`echo >$M/check-jobs; ! WEBHOOK_URL=` + server.URL + `/broken ` + line)
 	first.MustRun(`! WEBHOOK_URL=` + server.URL + `/moved ` + line)
 	for _, sh := range shells[1:] {
 		sh.MustRun(line)
@@ -167,7 +167,7 @@ func TestNotifyRecipe(t *testing.T) {
 	}
 
 	// Without a quorum the pings stop, which is what triggers the dead man's switch.
-	first.MustRun(`true >$M/check-jobs`)
+	first.MustRun(`echo >$M/check-jobs`)
 	cluster.Hosts[2].Kill()
 	first.MustRun(`! ` + mustReplace(t, line, "--retry-failed", "--retry-failed -w 1"))
 	if got := server.take(); len(got) != 0 {

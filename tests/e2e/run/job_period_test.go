@@ -36,7 +36,7 @@ func TestJobWaitsForAnOperatorAfterARestore(t *testing.T) {
 	s := newSite(t)
 	old := s.shell(harness.Start(t, "lock"))
 	old.MustRun(prelude + `date -ud '-2 hours' +%H:%M >start; mkdir $M/dir
-		echo 'started 2020-01-01T00:00:00Z on a' >$M/dir/earlier; echo >$M/dir/emptied; job saved`)
+		echo 'started 2020-01-01T00:00:00Z on a' | tee $M/dir/earlier $M/dir/frequent >$M/dir/other; touch $M/dir/prepared; job saved`)
 	old.MustExit(1, "touch fail; job failed")
 	old.MustRun("rm fail runs; $BIN snapshot save --mount $M snapshot")
 
@@ -44,16 +44,20 @@ func TestJobWaitsForAnOperatorAfterARestore(t *testing.T) {
 	old.MustRun("$BIN snapshot restore snapshot --allow-second-cluster --data-dir " + restored.Dir + "/data")
 	restored.Start()
 	sh := s.shell(restored)
-	sh.MustRun(prelude + "job saved")
-	for _, name := range []string{"earlier", "emptied", "new", "new", "failed --retry-failed"} {
-		mustContain(t, sh.MustExit(65, "job "+name), "the cluster was restored at", "to allow a run: echo >")
+	sh.MustRun(prelude + "job saved; ( flock 9 ) 9>$M/dir/failed")
+	for _, name := range []string{"earlier", "earlier", "other", "failed --retry-failed"} {
+		mustContain(t, sh.MustExit(65, "job "+name), "the cluster was restored at", "to allow a run: lockfs jobs --reset ")
 	}
 	sh.MustRun("test ! -e runs")
 
-	t.Log("writing the file allows one run, and a later period needs nothing")
-	sh.MustRun("echo >$M/dir/new; job new; job new; true >$M/dir/earlier; job earlier")
+	t.Log("a job that has never run needs nothing")
+	sh.MustRun("job new; job new; job prepared")
+
+	t.Log("a reset allows one run, and a later period needs nothing")
+	sh.MustRun("$BIN jobs --reset $M/dir/earlier; job earlier; job earlier")
+	sh.MustRun("$BIN jobs --reset $M/dir/failed; ( flock 9 ) 9>$M/dir/failed; job failed")
 	sh.WaitUntil("$BIN run --once-per 1s $M/dir/frequent true")
 
 	t.Log("removing the attribute allows all jobs")
-	sh.MustRun(`setfattr -x user.lockfs-restored $M; job emptied; test "$(xargs <runs)" = 'new earlier emptied'`)
+	sh.MustRun(`setfattr -x user.lockfs-restored $M; job other; test "$(xargs <runs)" = 'new prepared earlier failed other'`)
 }

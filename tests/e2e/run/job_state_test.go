@@ -148,7 +148,7 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 			}
 		}
 		histories = after
-		sh.MustRun("rm outage job*.*; for i in {0..11}; do true >$M/job$i; done")
+		sh.MustRun("rm outage job*.*; for i in {0..11}; do ! $BIN jobs $M/job$i | grep -q ^/ || $BIN jobs --reset $M/job$i; done")
 	}
 }
 

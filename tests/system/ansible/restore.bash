@@ -48,31 +48,33 @@ test_timers() {
 	done
 }
 
-# back_up runs one monthly job before it saves a snapshot, and another one afterward.
+# back_up runs one monthly job before it saves a snapshot, and another one afterward. The snapshot
+# knows the second job, but not that run.
 back_up() {
+	local job
 	rm -f $shared/locks.snap
 	: >$shared/clusters
-	on 2 sh -c "echo >/locks/$1-saved" # there may have been a restore this month
-	echo "$1-saved" >>$shared/monthly
-	await prints ' ok ' on 2 lockfs jobs "/locks/$1-saved"
-	on 2 lockfs snapshot save /shared/locks.snap
-	on 2 sh -c "echo >/locks/$1-lost"
-	echo "$1-lost" >>$shared/monthly
-	await prints ' ok ' on 2 lockfs jobs "/locks/$1-lost"
+	on 2 lockfs run --once-per month "/locks/$1-lost" true
+	on 2 lockfs jobs --reset "/locks/$1-lost"
+	for job in saved lost; do
+		[ $job = saved ] || on 2 lockfs snapshot save /shared/locks.snap
+		echo "$1-$job" >>$shared/monthly
+		await prints ' ok ' on 2 lockfs jobs "/locks/$1-$job"
+	done
 }
 
 has_run() { [ "$(grep -cx "$1" $shared/runs)" = "$2" ]; } # JOB COUNT
 is_listed() { on 2 lockfs hosts | grep -E "^host$1 .* $2 "; }
 
 # check_restore NAME checks that no job ran in the old cluster after the first job ran in the new
-# one, and that the job that is missing from the snapshot is repeated only once that is allowed.
+# one, and that the run that is missing from the snapshot is repeated only once that is allowed.
 check_restore() {
 	local n
 	for n in $hosts; do on $n systemctl start jobs.timer wants.timer; done # step 5
 	await is_one_cluster
 	await prints 'the cluster was restored' on 2 lockfs run --once-per month "/locks/$1-lost" true
 	has_run "$1-lost" 1
-	on 2 sh -c "echo >/locks/$1-lost"
+	on 2 lockfs jobs --reset "/locks/$1-lost"
 	await has_run "$1-lost" 2
 	has_run "$1-saved" 1
 	[ "$(uniq $shared/clusters | wc -l)" = 2 ]
