@@ -49,7 +49,8 @@ type Config struct {
 	// wire.Config.
 	TLS func() *tls.Config
 	// OwnUserOnly protects a host without TLS by allowing TCP connections only with processes that
-	// run as root or as this daemon's user. Gossip connections are exempt if gossip is encrypted.
+	// run as root or as this daemon's user. Gossip connections are exempt if gossip is encrypted. At
+	// Bind, a peer must also be able to read Dir, which must then be absolute (local_secret.go).
 	OwnUserOnly bool
 	// Gossip is the UDP and TCP address that serf listens on; port 0 picks a free port. Other hosts
 	// reach that port at the IP address in Advertise. If Gossip is empty, gossip is disabled.

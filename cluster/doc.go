@@ -53,6 +53,7 @@
 //	connect the components           node.go, wakeups.go
 //	call the lock manager            host.go
 //	open, start and stop             open.go, config.go, listener.go, raft_start.go, shutdown.go
+//	make the local secret            local_secret.go
 //	stop if this host has diverged   divergence.go
 //	stop if the cluster is replaced  retirement.go
 //	keep a clone out of Raft         moved_voter.go

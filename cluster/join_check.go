@@ -111,7 +111,8 @@ func (c Config) newGuestPort(cluster string) (*wire.Port, error) {
 	self := wire.Identity{Cluster: cluster, Host: storage.NewID()}
 	return wire.New(wire.Config{
 		Listener: closedListener{}, TLS: c.TLS, Self: func() wire.Identity { return self },
-		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
+		OwnUserOnly: c.OwnUserOnly, Secret: c.storedLocalSecret(), ReadSecret: storage.ReadLocalSecret,
+		Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
 	})
 }
 

@@ -128,6 +128,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 		}
 	}()
 
+	secret := c.prepareLocalSecret(dir) // it may read the directory, so it precedes storage.Open
 	n.data, err = storage.Open(dir, storage.Options{
 		Limits: c.limits, Logger: c.Logger, LibraryLogger: n.libraryLogger,
 		Disconnect: n.disconnectLeader, Fail: n.fail, Fault: c.fault,
@@ -152,6 +153,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	n.roster.port, err = wire.New(wire.Config{
 		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS,
 		Self: n.wireIdentity, IsRemoved: n.isRemoved, OwnUserOnly: c.OwnUserOnly, Dial: c.dial,
+		Secret: secret, ReadSecret: storage.ReadLocalSecret,
 		AvoidsRaft: n.IsMoveUnconfirmed, OnOtherCluster: n.retireIfReplaced, Logger: c.Logger,
 	})
 	return n, err

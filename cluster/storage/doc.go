@@ -20,6 +20,7 @@
 //	lockfs.db    the host's identity, raft's term and vote, the list of log segments, the last
 //	             daemon's mounts, other hosts' addresses, whether the log is in memory, the
 //	             snapshot that last replaced the log, and the AppliedMark
+//	local.secret what the peers of a host without TLS must be able to read (ReadLocalSecret)
 //	log/         the log segments, 4 MiB each, and a reserve the size of two more
 //	snapshots/   the latest snapshot
 //	init         a request to create a cluster (RequestInit); init.answer holds any error

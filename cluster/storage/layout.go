@@ -24,6 +24,8 @@ const (
 	reserveName = "reserve"   // inside log/; see reserve
 	tmpSuffix   = ".tmp"
 
+	localSecretName = "local.secret" // see ReadLocalSecret
+
 	initName      = "init"        // see RequestInit
 	initReplyName = "init.answer" // why the request failed
 
@@ -86,6 +88,7 @@ func isNew(dir string) (bool, error) {
 		switch name := e.Name(); {
 		case slices.Contains([]string{
 			lockName, storeName + tmpSuffix, initName, initReplyName, socketName, historyName, oldHistoryName, guardName, "lost+found",
+			localSecretName, localSecretName + tmpSuffix,
 		}, name), isOld(name):
 		case name == logName, name == snapsName:
 			below, err := os.ReadDir(filepath.Join(dir, e.Name()))
@@ -174,7 +177,9 @@ func isOwnFile(dir, path string) bool {
 func isOld(name string) bool { return strings.HasPrefix(name, oldPrefix) }
 
 // contentNames lists the contents of a data directory, in the order in which moveAside moves them.
-var contentNames = []string{logName, snapsName, DivergedName + tmpSuffix, DivergedName, storeName + tmpSuffix, storeName}
+var contentNames = []string{
+	logName, snapsName, DivergedName + tmpSuffix, DivergedName, localSecretName + tmpSuffix, localSecretName, storeName + tmpSuffix, storeName,
+}
 
 // moveAside moves a data directory's contents into a new subdirectory, old-TIME. A crash can leave
 // the move incomplete, in which case the next reset moves the rest. lockfs.db is moved last, so a

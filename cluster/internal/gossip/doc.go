@@ -10,7 +10,7 @@
 // that has not joined a cluster yet sees the members of all clusters.
 //
 // Without a key, gossip trusts any program that can reach the UDP port; Config.OwnUserOnly protects
-// only TCP. Another user on the machine can therefore make a host appear to be failing, or invent
-// hosts. This does not endanger the cluster, because connections between hosts authenticate their
-// peers independently (package wire).
+// only TCP. Another user on the machine, or a container on its network, can therefore make a host
+// appear to be failing, or invent hosts. This does not endanger the cluster, because connections
+// between hosts authenticate their peers independently (package wire).
 package gossip

@@ -155,8 +155,14 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 		conn = t
 	}
 
+	var pre preface
+	var err error
+	if p.config.TLS != nil {
+		pre, err = readPreface(conn)
+	} else {
+		pre, err = p.readProvenPreface(conn)
+	}
 	self := p.config.Self()
-	pre, err := readPreface(conn)
 	if err != nil {
 		var foreign *foreignBytes
 		switch {
@@ -200,6 +206,8 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 	switch {
 	case pre.version != Version:
 		return OtherVersion
+	case pre.purpose == secretExchange:
+		return Malformed
 	case pre.from.Host == self.Host && pre.portID == p.portID:
 		return DialedSelf
 	case pre.from.Host == self.Host:

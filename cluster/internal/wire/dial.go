@@ -90,12 +90,13 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		conn = t
 	}
 
-	if _, err := conn.Write((preface{Version, purpose, self, p.portID}).encode()); err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", address, err)
+	send := p.sendProvenPreface
+	if p.config.TLS != nil {
+		send = p.sendPreface
 	}
-	a, err := readPrefaceReply(conn)
+	a, err := send(ctx, conn, address, preface{Version, purpose, self, p.portID})
 	if err != nil {
-		return nil, p.missingReplyError(ctx, address, err)
+		return nil, err
 	}
 	if err := checkPrefaceReply(a, address, purpose, self); err != nil {
 		return nil, err
@@ -110,6 +111,18 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		return nil, fmt.Errorf("connect to %s: %w", address, net.ErrClosed)
 	}
 	return c, nil
+}
+
+// sendPreface sends a preface, and returns the acceptor's reply.
+func (p *Port) sendPreface(ctx context.Context, conn net.Conn, address string, pre preface) (prefaceReply, error) {
+	if _, err := conn.Write(pre.encode()); err != nil {
+		return prefaceReply{}, fmt.Errorf("connect to %s: %w", address, err)
+	}
+	reply, err := readPrefaceReply(conn)
+	if err != nil {
+		return prefaceReply{}, p.missingReplyError(ctx, address, err)
+	}
+	return reply, nil
 }
 
 // checkAcceptorUser returns an error if the dialed socket belongs to an untrusted user. The check

@@ -24,6 +24,7 @@
 // Until its preface is accepted, a connection uses bounded memory for a bounded time. The number of
 // such connections is limited too, both in total and per address. After the preface, the peer is a
 // host that knows the cluster's ID or has no cluster yet. With TLS, it has a certificate from the
-// cluster's CA. With Config.OwnUserOnly, it is a process of this user or of root. With neither, any
+// cluster's CA. With Config.OwnUserOnly, it is a process of this user or of root, and with
+// Config.Secret, it can read this host's data directory (local_secret.go). With none of these, any
 // program that can reach the port is trusted.
 package wire

@@ -29,6 +29,12 @@ type Config struct {
 	// OwnUserOnly restricts connections, both accepted and dialed, to peers that run as root or as
 	// the same user as this process.
 	OwnUserOnly bool
+	// Secret, if set, also restricts them to peers that prove that they can read it. It is ignored
+	// with TLS.
+	Secret LocalSecret
+	// ReadSecret returns the secret in a directory that a peer has named. If it is nil, this host
+	// cannot talk to a peer that has a secret.
+	ReadSecret func(dir string) ([]byte, error)
 	// Self returns the current identity of this host.
 	Self func() Identity
 	// IsRemoved reports whether a host was removed from the cluster. It may be nil.

@@ -23,6 +23,9 @@ const (
 	// Appends carries pipelined entries from the leader to a follower. Older versions do not
 	// support it; see appendsOffer.
 	Appends Purpose = 3
+	// secretExchange starts the exchange of proofs (local_secret.go). Such a preface names no host,
+	// and the real one follows.
+	secretExchange Purpose = 0x80
 )
 
 // appendsOffer is the text that a host puts in a successful handshake reply to say that it accepts
@@ -144,6 +147,10 @@ func readPreface(r io.Reader) (preface, error) {
 	body := make([]byte, head[len(magic)+2])
 	if _, err := io.ReadFull(r, body); err != nil {
 		return p, err
+	}
+
+	if p.purpose == secretExchange {
+		return p, nil
 	}
 
 	var err error

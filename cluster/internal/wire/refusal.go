@@ -26,7 +26,9 @@ const (
 	Certificate Code = 11
 	NotLockfs   Code = 12 // the other side is not a lockfs daemon
 	DialedSelf  Code = 13 // the host has dialed itself
-	OtherUser   Code = 14 // one host trusts only its own user and root, and the other is neither
+	// OtherUser means that a host without TLS does not trust the other, which runs as another user or
+	// cannot read its local secret. 0.13 refuses a reload that gets this code from its peers.
+	OtherUser Code = 14
 )
 
 var codeNames = map[Code]string{

@@ -43,8 +43,9 @@ cluster. It rejoins on every later start, even with a new address or name, and n
 cluster on its own: if all hosts have the same settings, run lockfs init once on one of them.
 Without --join, the daemon creates a single-host cluster that others can join. Unless --bind and
 --gossip are loopback addresses, the host needs --secret-file, certificates and a gossip key, or
---insecure. Without any of these, the daemon talks only to daemons run by the same user or by root.
-A stopped host remains a member until you remove it with lockfs leave.
+--insecure. Without any of these, the daemon talks only to daemons that run as the same user or as
+root, and can read its data directory. A stopped host remains a member until you remove it with
+lockfs leave.
 
 Two clusters would grant the same locks. A daemon without --join therefore refuses --reset if it
 has shared a cluster with other hosts, and stops if it started with an empty data directory and a

@@ -47,7 +47,7 @@ func mustRefuseReload(t *testing.T, d *harness.Daemon, program, want string) {
 func TestUpgradeFromTooOldAVersionGoesThroughTheLastRelease(t *testing.T) {
 	t.Parallel()
 	tooOld, last := released.TooOld.BuildProgram(t), released.Last.BuildProgram(t)
-	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3})
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, SharesSecret: true}) // or a new host would refuse old ones
 	a, b, third, fourth := c.Hosts[0], c.Hosts[1], c.Hosts[2], c.Hosts[3]
 	for _, d := range c.Hosts[:3] {
 		d.SetProgram(tooOld)

@@ -69,7 +69,7 @@ func TestHostsChangeVersionOneByOne(t *testing.T) {
 	t.Parallel()
 	v := released.Last
 	old := v.BuildProgram(t)
-	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3})
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3, SharesSecret: true}) // or new hosts would refuse old ones
 	for _, d := range c.Hosts[:3] {
 		d.SetProgram(old)
 	}

@@ -35,6 +35,8 @@ type ClusterOptions struct {
 
 	// HasOwnCredentials leaves it to Args to secure a Network. By default, its hosts share a secret.
 	HasOwnCredentials bool
+	// SharesSecret makes hosts on loopback addresses share a secret too.
+	SharesSecret bool
 
 	// Args returns extra command-line flags for a host. It may be nil.
 	Args func(host int, address string) []string
@@ -62,7 +64,7 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	}
 
 	var credentials []string
-	if o.Network && !o.HasOwnCredentials {
+	if o.SharesSecret || (o.Network && !o.HasOwnCredentials) {
 		credentials = []string{"--secret-file", makeSecret(t)}
 	}
 

@@ -115,6 +115,11 @@ var differences = []difference{
 		},
 	},
 	{
+		test: "TestScripts/unprivileged", reason: "the data directory contains the local secret",
+		file:         "tests/e2e/cli/testdata/unprivileged.txtar",
+		replacements: map[string]string{"history lock lockfs.db": "history local.secret lock lockfs.db"},
+	},
+	{
 		test: "TestScripts/key_files_container", reason: "the default fence needs the /proc of the daemon's PID namespace",
 		file: "tests/e2e/cli/testdata/key_files_container.txtar",
 		replacements: map[string]string{
