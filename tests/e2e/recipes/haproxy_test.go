@@ -18,7 +18,7 @@ func (s *webSite) startHAProxy(work string) {
 	term.install("conf.d/web.cfg", here.Replace(readFile(s.t, haproxyRecipe+"web.cfg")))
 	term.install("write-backend", here.Replace(readFile(s.t, haproxyRecipe+"write-backend")))
 	term.start("haproxy", "exec haproxy -W -f $PWD/haproxy.cfg -f $PWD/conf.d -p $PWD/haproxy.pid")
-	term.awaitOutput("haproxy", "New worker")
+	term.awaitOutput("haproxy", "Loading success")
 	s.recordFirstWorker("haproxy.pid")
 	term.start("upstreams", "exec "+unitCommand(s.t, haproxyRecipe+"web-backend.service"))
 }
@@ -29,4 +29,8 @@ func TestHAProxyFailsNoRequest(t *testing.T) {
 	s := startWebSite(t, (*webSite).startHAProxy)
 	s.mustServeThroughChanges("write-backend")
 	s.mustApplyAfterAFailedReload("HAProxy has not loaded", "echo mistake >conf.d/other.cfg", "rm conf.d/other.cfg")
+
+	t.Log("HAProxy 3.3 and later refuse two sections with one name")
+	s.hosts[0].prints("awk '/^(frontend|backend) / { print $2 }' conf.d/*.cfg | sort | uniq -d", "")
+	s.mustSpareAStranger("write-backend", "haproxy.pid")
 }

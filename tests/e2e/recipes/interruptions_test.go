@@ -13,8 +13,24 @@ const postgresStandIn = `#!/bin/sh
 case "${0##*/} $*" in
 "uname -n" | "postgres -C data_directory") echo "$PGDATA" ;;
 "postgres ") echo $$ >"$PGDATA/pid"; echo "the server runs"; exec sleep 1000 ;;
+"pg_ctl status") test -e "$PGDATA/postmaster.pid" ;;
+"pg_ctl stop") echo stopping ;;
 psql*pg_promote*) rm "$PGDATA/standby.signal"; echo promoted ;;
 esac`
+
+func TestPostgreSQLRecipeStopsOnlyItsServer(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	term.install("postgresql-failover", readFile(t, "examples/postgresql/postgresql-failover"))
+	term.install("postgres", postgresStandIn)
+	term.run("ln -s postgres pg_ctl; mkdir db; export PGDATA=db")
+	stop := excerpt(t, "examples/postgresql/postgresql-failover.service", `^ExecStop=-(.+)$`)
+
+	term.start("server", "cd db; echo started; exec sleep 1000")
+	term.awaitOutput("server", "started")
+	term.prints("echo ${pid[server]} >db/postmaster.pid; "+stop, "stopping\n")
+	term.prints("echo $$ >db/postmaster.pid; "+stop, "")
+}
 
 // TestRecipesThroughShortInterruptions reloads a daemon and partitions it for a few seconds. Neither
 // may end a watch or promote a PostgreSQL standby. Then it stops the primary in each orderly way,

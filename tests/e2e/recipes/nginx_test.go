@@ -255,6 +255,22 @@ func TestNginxFailsNoRequest(t *testing.T) {
 
 	t.Log("nginx rolls a reload back")
 	s.mustApplyAfterAFailedReload("nginx has not loaded", "cp proxy.conf good.conf; sed -i 's/listen /listen "+s.address(0)+"; &/' proxy.conf", "cp good.conf proxy.conf")
+	s.mustSpareAStranger("write-upstreams", "proxy.pid")
+}
+
+// mustSpareAStranger runs the proxy's script while the PID file names another program with a child.
+func (s *webSite) mustSpareAStranger(script, pidFile string) {
+	term := s.hosts[0]
+	term.install("stale", `#!/bin/sh -e
+		env --default-signal sh -c 'sleep 1000 & touch has-child; wait' &
+		until [ -e has-child ]; do sleep 0.05; done
+		echo $! >`+pidFile+`
+		echo x 10.0.0.1:80 | `+script+`
+		kill -KILL $!; wait $! || echo "exit code $?"`)
+	term.run("kill ${pid[upstreams]}")
+	term.awaitExit("upstreams", 0)
+	mustContain(s.t, term.run(inNamespace+"stale 2>&1"), "exit code 137")
+	term.run("grep -q 10.0.0.1:80 " + s.list)
 }
 
 // mustServeThroughChanges stops daemons and a replica, and feeds bad lists to the proxy's script.
