@@ -57,6 +57,7 @@ func nameThreads() {
 func catchHolderSignals() <-chan os.Signal {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, slices.Concat(stopSignals, otherSignals)...)
+	signal.Notify(signals, syscall.SIGABRT) // a watchdog may send it to every process of the service
 	signal.Ignore(syscall.SIGPIPE)
 	return signals
 }

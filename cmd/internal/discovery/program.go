@@ -50,6 +50,9 @@ type program struct {
 	op     string // "register" or "watch"
 	binary string
 	argv   []string
+
+	isMain    bool // in a service, we stand in for it
+	isRetried bool // it runs again after a failure, so it must leave nothing behind then
 }
 
 func findProgram(op string, argv []string) (*program, error) {
@@ -69,6 +72,7 @@ func findProgram(op string, argv []string) (*program, error) {
 func (p *program) start(stdin *os.File, grace time.Duration) (*supervise.Child, error) {
 	child, err := supervise.Start(supervise.Command{
 		Binary: p.binary, Argv: p.argv, Stdin: stdin, Stdout: os.Stdout, Stderr: os.Stderr, SharesGroup: true, Grace: grace,
+		IsMain: p.isMain, TerminatesChildrenOnFailure: p.isRetried,
 	})
 	if err != nil {
 		return nil, &exit.Error{Op: p.op, Path: p.argv[0], What: "cannot be executed: " + err.Error(), Code: exit.Unavailable}

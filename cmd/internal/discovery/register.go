@@ -51,10 +51,13 @@ type registrar struct {
 func (r *registrar) run() error {
 	signals := make(chan os.Signal, 16)
 	catchSignals(signals, slices.Concat(stopSignals, otherSignals))
+	if r.program != nil && supervise.IsService() {
+		catchSignals(signals, append(supervise.ServiceSignals(), syscall.SIGCONT))
+	}
 	supervise.SurviveBrokenPipes()
 
 	var ended <-chan struct{}
-	var exited <-chan int
+	var exited <-chan error
 	if r.program != nil {
 		var err error
 		if r.child, err = r.program.start(os.Stdin, serverGrace); err != nil {
@@ -62,7 +65,6 @@ func (r *registrar) run() error {
 		}
 		ended, exited = r.child.Ended, r.child.Exited
 	}
-	_ = os.Unsetenv(supervise.ListenPIDVariable) // the sockets are not for the checks
 
 	r.status = startStatusPrinter(string(r.registration.Path))
 	r.holder = startHolder(r.registration)
@@ -74,8 +76,8 @@ func (r *registrar) run() error {
 		case <-ended: // its other processes may take a while to follow
 			ended = nil
 			r.leave()
-		case code := <-exited:
-			return exit.Status(code)
+		case result := <-exited:
+			return result
 		case <-r.delayEnd:
 			r.forwardDelayedSignal()
 		case sig := <-signals:
@@ -181,7 +183,7 @@ func (r *registrar) hasReachedCommand(sig os.Signal) bool {
 	if !slices.Contains(keyboardSignals, sig) {
 		return false
 	}
-	if group, err := syscall.Getpgid(r.child.PID); err != nil || group != syscall.Getpgrp() {
+	if group, err := syscall.Getpgid(r.child.PID()); err != nil || group != syscall.Getpgrp() {
 		return false
 	}
 	select {

@@ -8,13 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/supervise"
 )
 
 const (
 	// maxRecoveryInterval makes a server that starts or recovers appear soon, even with a long TTL.
 	maxRecoveryInterval = time.Second
-	// outputDelay limits the wait for the output of a process that a check has left behind.
+	// outputDelay limits the wait for the output of a process that has outlived its check.
 	outputDelay = 100 * time.Millisecond
 	// maxCheckOutput is how many bytes of a failed check's standard error are shown.
 	maxCheckOutput = 200
@@ -72,10 +73,11 @@ func (c *healthCheck) run(ctx context.Context) error {
 	go func() { output <- readHead(stderr) }()
 
 	select {
-	case code := <-child.Exited:
-		if code == 0 {
+	case result := <-child.Exited:
+		if result == nil {
 			return nil
 		}
+		code := exit.Code(result)
 		_ = stderr.SetReadDeadline(time.Now().Add(outputDelay)) // a pipe supports deadlines
 		if text := <-output; text != "" {
 			return fmt.Errorf("the check failed (exit status %d): %s", code, text)
@@ -103,6 +105,7 @@ func (c *healthCheck) start() (_ *supervise.Child, stderr *os.File, _ error) {
 
 	child, err := supervise.Start(supervise.Command{
 		Binary: "/bin/sh", Argv: []string{"/bin/sh", "-c", c.script}, Stdin: null, Stdout: null, Stderr: writer,
+		TerminatesChildren: true, // they would pile up
 	})
 	if err != nil {
 		stderr.Close()

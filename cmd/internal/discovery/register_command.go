@@ -27,7 +27,10 @@ that wait. SIGHUP, SIGUSR1, SIGUSR2, SIGALRM and SIGWINCH are forwarded without 
 register is killed, so are CMD and its descendants.
 
 With --check, the member is listed only while the check passes. The check runs four times per TTL,
-and once a second while it fails. One that hangs is killed after half the TTL, and counts as failed.`
+and once a second while it fails. One that hangs is killed after half the TTL, and counts as failed.
+The processes that a check has started are killed when it ends.
+
+In a systemd service, CMD can act as the main process, as for Type=notify; see lockfs help systemd.`
 
 const (
 	defaultTTL = 10 * time.Second
@@ -95,8 +98,11 @@ func RegisterCommand() *cobra.Command {
 			if r.program, err = findProgram("register", argv); err != nil {
 				return err
 			}
+			r.program.isMain = true
 		}
-		return supervise.ReapOrphansDuring(r.run)
+		err = supervise.ReapOrphansDuring(r.run)
+		supervise.DieLikeCommand(err)
+		return err
 	}
 	return cmd
 }

@@ -28,7 +28,8 @@ With CMD, watch runs it for each state instead, with the lines on its standard i
 command at a time, at most once per --interval, and merges the changes that arrive meanwhile. If CMD
 fails or exceeds --timeout, watch runs it again after 1 s, and then less often, but at least every
 10 s. To end CMD after that time, or on SIGTERM or SIGINT, watch sends SIGTERM to it and all its
-descendants, and SIGKILL 10 s later.
+descendants, and SIGKILL 10 s later. It does the same to what a failed CMD has left behind, unless
+--once is given.
 
 While the daemon is down or has no contact with its cluster, watch says so once and runs nothing. It
 creates nothing, and treats a missing PATH as empty, but does not run CMD before PATH has existed.
@@ -98,6 +99,7 @@ func WatchCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			p.isRetried = !*isOnce
 			w.deliver = feedTo(p, *timeout)
 			w.hasCommand = true
 			w.interval = *interval

@@ -60,8 +60,8 @@ func feedTo(p *program, timeout time.Duration) func(context.Context, []byte) err
 			expired = time.After(timeout)
 		}
 		select {
-		case code := <-child.Exited:
-			if code != 0 {
+		case result := <-child.Exited:
+			if code := exit.Code(result); code != 0 {
 				return commandError{text: fmt.Sprintf("%s failed with exit code %d", p.argv[0], code), code: code}
 			}
 			return nil

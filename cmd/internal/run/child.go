@@ -22,6 +22,14 @@ import (
 
 // runCommand takes the lock and runs argv under it.
 func (o *options) runCommand(path string, argv []string) error {
+	o.standby.Start(path)
+	err := o.lockAndExecute(path, argv)
+	o.standby.End()
+	supervise.DieLikeCommand(err)
+	return err
+}
+
+func (o *options) lockAndExecute(path string, argv []string) error {
 	if link, isRerun := o.linkOfRerun(path); isRerun {
 		signal.Stop(o.signals)
 		if o.isCancelled() {
@@ -110,6 +118,7 @@ func (o *options) informDefaultFence(h acquiredLock) {
 // execute runs the command under the lock h, either as a supervised child or, with -F, in place of
 // this process.
 func (o *options) execute(h acquiredLock, binary string, argv []string) error {
+	o.standby.End()
 	if o.verbose {
 		output.Linef(supervise.Stderr, "lockfs: run: executing %s", argv[0])
 	}

@@ -29,6 +29,8 @@ type cancellation struct {
 	caught      os.Signal        // the signal that was received, or nil
 	timeLimit   <-chan time.Time // if not nil, interrupts a wait that has no timeout of its own
 	hasTimedOut bool
+
+	standby supervise.Standby // keeps a service manager from canceling the wait
 }
 
 // errCancelled means that a signal stopped `lockfs run` before it started its command.
@@ -54,6 +56,7 @@ func (c *cancellation) catchSignals(isNeeded bool) {
 
 func (c *cancellation) delaySignals() {
 	c.isCatching = true
+	supervise.IgnoreReloads()
 	signal.Notify(c.signals, supervise.TerminationSignals...)
 }
 

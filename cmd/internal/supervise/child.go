@@ -4,6 +4,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,17 +21,27 @@ type Command struct {
 	Stdin, Stdout, Stderr *os.File
 	SharesGroup           bool          // it stays in the caller's process group
 	Grace                 time.Duration // the time between SIGTERM and SIGKILL
+
+	// IsMain says that this process exists to run the command, and stands in for it in a service.
+	// Any other command is one of the service's helpers. At most one may be main.
+	IsMain bool
+
+	// These are as in a Job.
+	TerminatesChildren, TerminatesChildrenOnFailure bool
 }
 
 // A Child is a Command that has been started. It runs below a reaper, as a Job does, so it and all
 // its descendants are killed if this process dies. If a signal kills it, its descendants are
-// terminated. Those that it leaves behind after a normal exit keep running.
+// terminated. Those that it leaves behind after a normal exit keep running, unless the Command says
+// otherwise.
 type Child struct {
-	PID int
 	// Ended is closed when the command itself has exited, or its termination has begun.
 	Ended <-chan struct{}
-	// Exited receives its exit code, or 128+N after signal N, once its descendants are dealt with.
-	Exited <-chan int
+	// Exited receives its result once its descendants are dealt with. That is nil, or an error whose
+	// exit.Code is the command's exit code, or 128+N after signal N.
+	Exited <-chan error
+
+	pid atomic.Int64
 
 	mu     sync.Mutex
 	reaper peer // noReaper once the socket is closed
@@ -54,7 +65,7 @@ func Start(c Command) (*Child, error) {
 		return nil, err
 	}
 
-	ended, exited := make(chan struct{}), make(chan int, 1)
+	ended, exited := make(chan struct{}), make(chan error, 1)
 	child := &Child{Ended: ended, Exited: exited, reaper: peer(ends[0])}
 	started := make(chan error, 1)
 	go func() { exited <- child.follow(reaperExit, started, sync.OnceFunc(func() { close(ended) })) }()
@@ -74,7 +85,15 @@ func (c Command) forkReaper(socket int) (<-chan syscall.WaitStatus, error) {
 		Binary: c.Binary, Argv: c.Argv, FD: noLock, OnLoss: unix.SIGTERM, Grace: c.Grace,
 		stdout: unix.Stdout, stderr: unix.Stderr, sharesGroup: c.SharesGroup,
 		lease: lease.Reading{Deadline: boottime.Never, SessionTTL: childKillTimeout},
+
+		TerminatesChildren: c.TerminatesChildren, TerminatesChildrenOnFailure: c.TerminatesChildrenOnFailure, isHelper: !c.IsMain,
 	}
+	closeFiles, err := job.prepareService()
+	if err != nil {
+		return nil, err
+	}
+	defer closeFiles()
+
 	attributes := &syscall.ProcAttr{
 		Env: os.Environ(), Files: []uintptr{c.Stdin.Fd(), c.Stdout.Fd(), c.Stderr.Fd()},
 		Sys: &syscall.SysProcAttr{Setpgid: !c.SharesGroup, Pdeathsig: unix.SIGCONT},
@@ -94,12 +113,12 @@ func (c Command) forkReaper(socket int) (<-chan syscall.WaitStatus, error) {
 	return status, <-result
 }
 
-// follow handles the reaper's messages until it has exited, and returns the command's exit code.
-func (c *Child) follow(reaperExit <-chan syscall.WaitStatus, started chan<- error, noteEnd func()) (code int) {
+// follow handles the reaper's messages until it has exited, and returns the command's result.
+func (c *Child) follow(reaperExit <-chan syscall.WaitStatus, started chan<- error, noteEnd func()) error {
 	defer c.closeSocket()
 	defer noteEnd()
-	var startErr error = unix.ECHILD // unless the reaper lives to tell
-	code = 128 + int(unix.SIGKILL)   // the kernel kills the command if the reaper dies
+	var startErr error = unix.ECHILD           // unless the reaper lives to tell
+	status := syscall.WaitStatus(unix.SIGKILL) // the kernel kills the command if the reaper dies
 
 	for messages := c.reaper.receive(); messages != nil || reaperExit != nil; {
 		select {
@@ -112,22 +131,24 @@ func (c *Child) follow(reaperExit <-chan syscall.WaitStatus, started chan<- erro
 			case !isOpen:
 				messages = nil
 			case m.kind == msgStarted:
-				c.PID = m.number
+				c.pid.Store(int64(m.number))
 				startErr = nil
 				started <- nil
+			case m.kind == msgHandedOver:
+				c.pid.Store(int64(m.number))
 			case m.kind == msgNotStarted:
 				startErr = unix.Errno(m.number)
 			case m.kind == msgEnded, m.kind == msgLockLost:
 				noteEnd()
 			case m.kind == msgExited:
-				code = exitCode(syscall.WaitStatus(m.number))
+				status = syscall.WaitStatus(m.number)
 			}
 		}
 	}
 	if startErr != nil {
 		started <- startErr
 	}
-	return code
+	return resultOf(status)
 }
 
 func (c *Child) closeSocket() {
@@ -137,12 +158,15 @@ func (c *Child) closeSocket() {
 	c.reaper = noReaper
 }
 
+// PID returns the command's process, or the successor that it has named with MAINPID=.
+func (c *Child) PID() int { return int(c.pid.Load()) }
+
 // Signal sends a signal to the command alone, unless it has ended.
 func (c *Child) Signal(sig unix.Signal) {
 	select {
 	case <-c.Ended:
 	default:
-		signalProcess(c.PID, sig)
+		signalProcess(c.PID(), sig)
 	}
 }
 

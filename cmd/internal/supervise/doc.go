@@ -26,6 +26,17 @@
 // `lockfs register` and `lockfs watch` run their commands below the same reaper, but without a lock:
 // see [Child].
 //
+// If the supervisor is the main process of a systemd service, it stays so, because it must get the
+// service's signals and outlive the command. It stands in for the command instead:
+//
+//   - the command's notifications are sent in the supervisor's name: see notifier.go
+//   - the variables that name the supervisor name the command: see activator.go
+//   - a process that the command names with MAINPID= takes its place: see main_process.go
+//   - signals go to the command alone, and one that kills it kills the supervisor: see service.go
+//   - the wait for the lock does not count against the service's timeouts: see [Standby]
+//
+// A nested supervisor sees the outer one as its service manager, so this works at any depth.
+//
 // The main loops of both processes never access the mount, because that blocks while the daemon is
 // stopped. Other goroutines make those calls.
 //

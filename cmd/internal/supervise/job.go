@@ -52,6 +52,10 @@ type Job struct {
 
 	lease       lease.Reading // the last reading before the command started
 	sharesGroup bool          // the command stays in the caller's process group
+
+	isHelper   bool // the command runs on the side, and inherits none of the supervisor's roles
+	isService  bool // the supervisor is the main process of a service, and stands in for the command
+	notifyLink int  // the reaper's descriptor for notifying in the supervisor's name, or noLink
 }
 
 // noLock is the Job.FD of a Command. Only Child.Terminate makes its reaper act as after a loss.
@@ -132,13 +136,32 @@ func (j *Job) awaitLease() (err error) {
 	return nil
 }
 
+// prepareService makes this process stand in for the command if it is the main process of a service.
+// The caller must call the returned function after it has tried to start the reaper.
+func (j *Job) prepareService() (closeFiles func(), err error) {
+	j.isService = isService && !j.isHelper
+	if j.isService {
+		if j.notifyLink, err = startNotifyLink(); err != nil {
+			return nil, err
+		}
+	}
+	return func() {
+		if j.notifyLink != noLink {
+			unix.Close(j.notifyLink)
+		}
+		if !j.isHelper {
+			closeActivationFiles(os.Getpid(), j.FD)
+		}
+	}, nil
+}
+
 // reaperArgs encodes the job as a command line for the reaper, the helper process that starts the
 // command. The command's environment is not included, because the reaper is started with that
 // environment.
 func (j *Job) reaperArgs(socket int) []string {
 	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.TerminatesChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
 		int64(j.Grace), int64(j.lease.PolledAt), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.TerminatesChildrenOnFailure,
-		int64(j.maxOutage), j.reclaimFlags, j.reclaimInode, j.stdout, j.stderr)
+		int64(j.maxOutage), j.reclaimFlags, j.reclaimInode, j.stdout, j.stderr, j.isHelper, j.isService, j.notifyLink)
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
@@ -162,7 +185,7 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	j = &Job{Binary: args[2], Argv: args[3:]}
 	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.TerminatesChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
 		&j.Grace, &j.lease.PolledAt, &j.lease.Deadline, &j.lease.SessionTTL, &j.TerminatesChildrenOnFailure, &j.maxOutage, &j.reclaimFlags,
-		&j.reclaimInode, &j.stdout, &j.stderr)
+		&j.reclaimInode, &j.stdout, &j.stderr, &j.isHelper, &j.isService, &j.notifyLink)
 	return j, socket, err
 }
 
@@ -179,6 +202,8 @@ const (
 	msgStarted    messageKind = 'b' // the command has started; number is its PID
 	msgNotStarted messageKind = 'f' // the command could not start; number is the errno
 	msgSignalled  messageKind = 's' // the sender received the signal number
+	msgSentAlone  messageKind = 'a' // the signal number goes to the command, but not to its children
+	msgHandedOver messageKind = 'h' // another process takes the command's place; number is its PID
 	msgEnded      messageKind = 'd' // a command without a lock has exited; msgExited follows
 	msgExited     messageKind = 'e' // the command exited on its own; number is its wait status
 	msgLockLost   messageKind = 'l' // the grace period starts; number is the lossCause
@@ -192,7 +217,8 @@ type peer int
 // already signals when the peer has exited.
 func (p peer) send(kind messageKind, number int) {
 	flags := unix.MSG_NOSIGNAL
-	if kind == msgLockLost || kind == msgSignalled {
+	switch kind {
+	case msgLockLost, msgSignalled, msgSentAlone, msgHandedOver:
 		flags |= unix.MSG_DONTWAIT // a stopped peer must not delay the kill
 	}
 	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {

@@ -62,7 +62,7 @@ func (l listener) stop() {
 func listen() {
 	const supervisor peer = 0
 	signals := make(chan os.Signal, 16)
-	notifyForwarded(signals)
+	notifyForwarded(signals, true) // the supervisor may be a service
 	signal.Notify(signals, probeSignal)
 	go supervisor.sendSignals(signals)
 	reexec.SetName(listenerName)

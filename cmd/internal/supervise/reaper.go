@@ -39,8 +39,9 @@ func init() {
 		relay()
 		os.Exit(0)
 	}
-	if os.Args[0] == activatorName && len(os.Args) > 2 {
-		os.Exit(activate(os.Args[1], os.Args[2:]))
+	if os.Args[0] == activatorName && len(os.Args) > 4 {
+		activate(os.Args[1:])
+		os.Exit(exit.Unavailable)
 	}
 	if os.Args[0] != reaperName {
 		return
@@ -73,10 +74,12 @@ type reaper struct {
 	supervisor  peer
 	groupKiller *groupKiller
 	groups      []int // the command's initial process group, and the one it may create
+	main        *mainProcess
 
 	stopSignal     unix.Signal // the last termination signal that the supervisor received
 	stopCount      int
-	lostSupervisor bool // the command was killed because the supervisor died
+	soleSignal     unix.Signal // the last one that it sent to the command alone
+	lostSupervisor bool        // the command was killed because the supervisor died
 
 	signals     chan os.Signal
 	childExits  chan os.Signal
@@ -88,7 +91,7 @@ type reaper struct {
 // killed along with its descendants.
 func (r *reaper) run() {
 	r.signals, r.childExits = make(chan os.Signal, 16), make(chan os.Signal, 1)
-	notifyForwarded(r.signals)
+	notifyForwarded(r.signals, r.job.isService)
 	signal.Notify(r.signals, probeSignal)
 	signal.Notify(r.childExits, unix.SIGCHLD)
 	if err := r.start(); err != nil {
@@ -110,7 +113,7 @@ func (r *reaper) run() {
 	for {
 		select {
 		case <-r.childExits:
-			reapReparented()
+			r.main.reapOrphans()
 		case status := <-r.commandExit:
 			r.commandExit = nil
 			if !r.job.hasLock() {
@@ -153,9 +156,13 @@ func (r *reaper) run() {
 }
 
 func (r *reaper) handleMessage(m message, lose func(lossCause)) {
-	if m.kind == msgLockLost {
+	switch sig := unix.Signal(m.number); {
+	case m.kind == msgLockLost:
 		lose(lossCause(m.number))
-	} else if sig := unix.Signal(m.number); forwardedSignals[sig] && sig != unix.SIGCONT {
+	case !forwardedSignals[sig] || sig == unix.SIGCONT:
+	case m.kind == msgSentAlone:
+		r.soleSignal = sig
+	default:
 		r.stopSignal, r.stopCount = sig, r.stopCount+1
 	}
 }
@@ -173,6 +180,9 @@ const signalReportTimeout = time.Second
 // It waits only if `lockfs run` received the signal, because such a signal goes to the command's
 // whole process group. Processes that have a handler for it get as much time as they need, as under
 // flock(1). The wait stops early if another termination signal arrives or the lock is lost.
+//
+// In a service, the signal may have gone to the command alone. Its process group then gets it here,
+// because the command has died without stopping its children.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
 	if sig <= 0 { // the command exited normally
 		return l, false
@@ -192,6 +202,10 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 			r.handleMessage(m, lose)
 		case <-tick:
 			reapReparented()
+			if r.soleSignal == sig {
+				r.soleSignal = 0
+				r.signalGroups(tree, sig)
+			}
 			if count < 0 && r.stopSignal == sig {
 				count = r.stopCount
 			}
@@ -200,6 +214,15 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 			if !mayWait || !tree.HasHandler(sig, r.groups) {
 				return l, false
 			}
+		}
+	}
+}
+
+// signalGroups sends a signal to the members of tree that are in the command's process groups.
+func (r *reaper) signalGroups(tree *kill.Tree, sig unix.Signal) {
+	for _, pid := range tree.Members() {
+		if group, err := unix.Getpgid(pid); err == nil && slices.Contains(r.groups, group) {
+			signalProcess(pid, sig)
 		}
 	}
 }
@@ -230,7 +253,7 @@ func (r *reaper) awaitFilters(losses <-chan loss, lose func(lossCause)) (l loss,
 // start starts the command, and a thread that waits for it.
 func (r *reaper) start() (err error) {
 	reexec.SetName(reaperName)
-	for _, fd := range []int{int(r.supervisor), r.job.stdout, r.job.stderr} {
+	for _, fd := range []int{int(r.supervisor), r.job.stdout, r.job.stderr, r.job.notifyLink} {
 		if fd > unix.Stderr {
 			unix.CloseOnExec(fd)
 		}
@@ -256,16 +279,29 @@ func (r *reaper) start() (err error) {
 		return err
 	}
 
-	result, end := make(chan error), make(chan syscall.WaitStatus, 1)
-	r.commandExit = end
+	var n *notifier
+	if r.job.notifyLink != noLink {
+		if n, err = newNotifier(r.job.notifyLink); err != nil {
+			return err
+		}
+	}
+
+	result := make(chan error)
 	go func() {
 		runtime.LockOSThread()
 		pid, err := r.forkCommand()
-		result <- err
-		if err == nil {
-			r.job.declareSoleReleaser()
-			end <- awaitChild(pid)
+		if err != nil {
+			result <- err
+			return
 		}
+		r.main = newMainProcess(pid, r.supervisor, n)
+		r.commandExit = r.main.exited
+		result <- nil
+		if !r.job.isHelper {
+			closeActivationFiles(os.Getppid(), r.job.FD)
+		}
+		r.job.declareSoleReleaser()
+		r.main.awaitCommand()
 	}()
 	return <-result
 }
@@ -304,11 +340,11 @@ func (r *reaper) forkCommand() (pid int, err error) {
 
 	files := []uintptr{0, uintptr(r.job.stdout), uintptr(r.job.stderr)}
 	early := len(r.signals) // these signals arrived before the command existed
-	binary, argv := withActivator(r.job.Binary, r.job.Argv)
-	err = ExecuteFile(binary, argv, func(binary string, argv []string) (err error) {
-		pid, err = syscall.ForkExec(binary, argv, &syscall.ProcAttr{Env: os.Environ(), Files: files, Sys: sys})
-		return err
-	})
+	fork := forkActivated
+	if r.job.isHelper {
+		fork = forkProgram
+	}
+	pid, err = fork(r.job.Binary, r.job.Argv, &syscall.ProcAttr{Env: os.Environ(), Files: files, Sys: sys})
 	if err != nil {
 		return 0, err
 	}

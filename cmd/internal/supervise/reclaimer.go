@@ -76,8 +76,10 @@ const (
 )
 
 // TerminationSignals are the signals that ask `lockfs run` to exit. Signals that were already
-// ignored when it started are left out.
-var TerminationSignals = slices.DeleteFunc([]os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}, signal.Ignored)
+// ignored when it started are left out. So is SIGHUP in a service, where it asks for a reload.
+var TerminationSignals = slices.DeleteFunc([]os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}, func(sig os.Signal) bool {
+	return signal.Ignored(sig) || (isService && sig == unix.SIGHUP)
+})
 
 // StartReclaimer turns a held lock into a keyed lock, and monitors it until Release is called.
 func StartReclaimer(l KeyedLock) (*Reclaimer, error) {

@@ -29,7 +29,8 @@ const threadLag = 30 * time.Millisecond
 const probeTimeout = 2 * time.Second
 
 // forwardedSignals lists the signals that `lockfs run` forwards to the command. The value is true
-// if the signal goes to the command's whole process group, as it would from a terminal.
+// if the signal goes to the command's whole process group, as it would from a terminal. The main
+// process of a service forwards ServiceSignals too, and sends every signal to the command alone.
 var forwardedSignals = map[unix.Signal]bool{
 	unix.SIGHUP: true, unix.SIGINT: true, unix.SIGQUIT: true, unix.SIGTERM: true, unix.SIGCONT: true,
 	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
@@ -37,7 +38,10 @@ var forwardedSignals = map[unix.Signal]bool{
 
 // notifyForwarded subscribes a channel to the signals in forwardedSignals, except for those that
 // were already ignored when this process started.
-func notifyForwarded(signals chan<- os.Signal) {
+func notifyForwarded(signals chan<- os.Signal, isService bool) {
+	if isService {
+		signal.Notify(signals, ServiceSignals()...)
+	}
 	for sig := range forwardedSignals {
 		if !signal.Ignored(sig) {
 			signal.Notify(signals, sig)

@@ -68,7 +68,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 
 	job.sharesGroup = hasTerminal()
 	s := &supervisor{job: job, lock: lock, signals: signals, filter: signalFilter{due: make(chan *receipt)}}
-	notifyForwarded(signals)
+	notifyForwarded(signals, isService)
 	if job.sharesGroup {
 		s.listener, err = startListener()
 	}
@@ -162,6 +162,12 @@ func (j *Job) prepare() (err error) {
 // startReaper starts the helper process that runs the command (the reaper), and a thread that waits
 // for that process.
 func (s *supervisor) startReaper() error {
+	closeFiles, err := s.job.prepareService()
+	if err != nil {
+		return err
+	}
+	defer closeFiles()
+
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -266,6 +272,8 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 				if s.job.OnBlocking != 0 {
 					blocked = s.lock.Blocked()
 				}
+			case m.kind == msgHandedOver:
+				s.command = m.number
 			case m.kind == msgSignalled:
 				s.filter.add(byReaper, unix.Signal(m.number))
 			case m.kind == msgLockLost:
@@ -312,6 +320,9 @@ func (s *supervisor) forward(r *receipt) {
 	isInOwnGroup := group == unix.Getpgrp()
 	switch {
 	case !s.filter.settle(r, isInOwnGroup) || err != nil || s.command == 0:
+	case s.job.isService: // the unit's KillMode= decides who else gets it
+		s.reaper.send(msgSentAlone, int(r.sig))
+		signalProcess(s.command, r.sig)
 	case !forwardedSignals[r.sig]:
 		signalProcess(s.command, r.sig)
 	case isInOwnGroup:
@@ -422,10 +433,7 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	s.awaitReaper()
 	s.noteInterrupt(status)
-	if code := exitCode(status); code != 0 {
-		return exit.Status(code)
-	}
-	return nil
+	return resultOf(status)
 }
 
 // exitCode returns a process's exit code as a shell reports it, which is 128+N if signal N killed

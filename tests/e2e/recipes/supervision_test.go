@@ -1,6 +1,9 @@
 package recipes
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // This file checks how `lockfs register` and `lockfs watch` look after their commands. Each test
 // runs its killer in a PID namespace of its own.
@@ -45,14 +48,40 @@ func TestHangingCommandsAreKilledWithTheirDescendants(t *testing.T) {
 	term.await("flock -n alive true")
 }
 
+func TestRepeatedCommandsLeaveNothingBehind(t *testing.T) {
+	t.Parallel()
+	_, term := startOneHost(t)
+	// Each run leaves a helper with a lock, after it has recorded whether the previous one's is gone.
+	term.install("leaky", `#!/bin/sh
+		exec 9>>alive
+		if flock -n 9; then echo gone; else echo alive; fi >>runs
+		setsid sleep 1000 >/dev/null 2>&1 &
+		exit $1`)
+	term.run("echo 1 >/locks/a")
+	for _, command := range []string{
+		"register --check 'leaky 0' --ttl 4s /locks/web/a 1", "register --check 'leaky 1' /locks/web/a 1", "watch /locks/a -- leaky 1",
+	} {
+		term.run("rm -f alive; : >runs")
+		term.start("repeater", "exec "+inNamespace+"lockfs "+command)
+		term.await("test $(wc -l <runs) -ge 2")
+		term.prints("head -n 2 runs", "gone\ngone\n")
+		term.run("kill $(pgrep -P ${pid[repeater]})")
+		term.awaitExit("repeater", 0)
+	}
+}
+
 func TestFirstProcessOfAContainerReapsOrphans(t *testing.T) {
 	t.Parallel()
 	_, term := startOneHost(t)
 	term.install("daemonize", "#!/bin/sh\n[ -e started ] && exit; touch started\nsh -c 'until [ -e finish ]; do sleep 0.05; done' orphan &")
 	term.run("echo 1 >/locks/a")
-	for _, command := range []string{"watch /locks/a -- daemonize", "register --check daemonize /locks/web/a 1"} {
+	for _, command := range []string{"watch /locks/a -- daemonize", "register /locks/web/a 1"} {
 		term.run("rm -f started finish")
 		term.start("container", "exec "+inNamespace+"lockfs "+command)
+		if strings.HasPrefix(command, "register") { // its own commands leave no orphans, but `docker exec` does
+			term.await(`first=$(pgrep -P ${pid[container]} -x lockfs)`)
+			term.run("nsenter --target $first --pid daemonize >/dev/null 2>&1")
+		}
 		term.await(`orphan=$(pgrep -P "$(pgrep -P ${pid[container]})" -f ' orphan$')`)
 		term.run("touch finish")
 		term.await("test ! -e /proc/$orphan")

@@ -8,6 +8,7 @@ set -u
 cd "$(dirname "$0")/../../.." || exit 1
 . tests/system/packages/common.bash
 . tests/system/systemd/steps.bash
+. tests/system/systemd/wrapper_steps.bash
 . tests/system/systemd/warning_steps.bash
 dir=$PWD/build/systemd
 root=$dir/root
@@ -16,7 +17,7 @@ arch=$(go env GOHOSTARCH) || exit 1
 main() {
 	mkdir -p "$dir" || exit 1
 	step tools install_packages systemd-container
-	step debian make_debian "$dir/debian.tar" cron,dbus,e2fsprogs,iproute2,mount,needrestart,procps,systemd,systemd-sysv
+	step debian make_debian "$dir/debian.tar" cron,dbus,e2fsprogs,iproute2,mount,needrestart,procps,python3-minimal,systemd,systemd-sysv
 	step packages build_versions
 	step root unpack_root
 	trap 'remove_cgroup "lockfs-systemd-$$"; rm -rf "$root"' EXIT

@@ -10,8 +10,8 @@ run_steps() {
 	local name
 	for name in install upgrade stop_drains reload needrestart drain stop_in_reload bad_settings from_a_shell going_back \
 		policy released_units sandboxes posix_mount private_mount stop_order slow_stop restart own_end failed_start path_unit missed_change \
-		crash hang requires mask early_mask mask_in_etc fstab reboot after_reboot no_majority removal invite failed_join join \
-		late_address changed_address once_per outages reboot_in_turn witness; do
+		wrappers standby crash hang requires mask early_mask mask_in_etc fstab reboot after_reboot no_majority removal invite \
+		failed_join join late_address changed_address once_per outages reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
 }

@@ -1,0 +1,38 @@
+package supervise
+
+import "testing"
+
+func TestOnlyTheStartedProcessIsAServicesMainOne(t *testing.T) {
+	for name, c := range map[string]struct {
+		env  map[string]string
+		want bool
+	}{
+		"a shell's command":       {nil, false},
+		"ExecStart":               {map[string]string{"SYSTEMD_EXEC_PID": "7"}, true},
+		"a child of ExecStart":    {map[string]string{"SYSTEMD_EXEC_PID": "6", "NOTIFY_SOCKET": "/run/n"}, false},
+		"ExecReload":              {map[string]string{"SYSTEMD_EXEC_PID": "7", "MAINPID": "6"}, false},
+		"ExecStopPost":            {map[string]string{"SYSTEMD_EXEC_PID": "7", "SERVICE_RESULT": "success"}, false},
+		"ExecStart, older system": {map[string]string{"NOTIFY_SOCKET": "/run/n"}, true},
+	} {
+		if got := isMainProcess(7, func(name string) string { return c.env[name] }); got != c.want {
+			t.Errorf("%s: is the main process = %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestUnitIsFoundInItsCgroup(t *testing.T) {
+	for _, c := range []struct {
+		cgroups, unit string
+		isUserUnit    bool
+	}{
+		{"0::/system.slice/web.service\n", "web.service", false},
+		{"0::/system.slice/web.service/runtime\n", "web.service", false},
+		{"2:cpu:/other.service\n1:name=systemd:/system.slice/web.service\n0::/\n", "web.service", false},
+		{"0::/user.slice/user-5.slice/user@5.service/app.slice/web.service\n", "web.service", true},
+		{"0::/user.slice/user-5.slice/session-1.scope\n", "", false},
+	} {
+		if unit, isUserUnit := findUnit(c.cgroups); unit != c.unit || isUserUnit != c.isUserUnit {
+			t.Errorf("findUnit(%q) = %q, %v, want %q, %v", c.cgroups, unit, isUserUnit, c.unit, c.isUserUnit)
+		}
+	}
+}
