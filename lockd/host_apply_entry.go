@@ -120,6 +120,8 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 		if c.Session == h.session.id() {
 			h.holders.ForgetIfUnlocked(holders.RangeOwner{Ino: c.Ino, Owner: c.Owner})
 		}
+	case state.HostGranted:
+		h.lateGrants.noteHostGrant(c.Ino)
 	case state.HostRefused, state.HostLowered, state.HostRemovable:
 		h.nodeChanger.handleRecallResponse(c, at.view)
 	case state.Recall:

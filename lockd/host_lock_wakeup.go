@@ -89,7 +89,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 	h.deadlocks.stopTaskWatch(l, w)
 	h.reporter.removeWait(&w.report)
 	h.threads.removeWait(w.tid)
-	h.lateGrants.removeWait(l)
+	h.lateGrants.finishWait(l, err == nil)
 
 	switch err {
 	case nil:

@@ -2,10 +2,15 @@
 //
 // `( flock -n 9 || exit 1; job ) 9>FILE` must not run the job if somebody else is running it. But
 // the open takes the lock, and cannot know that a try-lock follows. So it waits, and its grant is
-// marked as late if a try-lock would have failed instead. Package fs then refuses the try-lock.
+// marked as late if somebody has held the lock meanwhile. Package fs then refuses the try-lock.
 //
-// Waiting alone proves nothing, because every uncached lock waits for the log. Neither do reports,
-// which outlast their locks. The host therefore asks for the holders while the request waits.
+// Waiting proves nothing, however long it takes. In an election, or behind a dead host's cached lock,
+// every host waits, and one of them must still run the job. Reports outlast their locks, so the host
+// asks for the holders while the request waits. If it cannot ask, it goes by the replicated state:
+//
+//   - For a host that does not answer, that host's reports count.
+//   - For the time in which this host was cut off, a commit of the file's value counts. The holder
+//     of `9>FILE` always makes one.
 //
 // A holder whose own try-lock is refused runs no job. If it counted, loops that reopen the file
 // would keep making each other late. A late holder therefore does not count until it has had time
@@ -45,6 +50,8 @@ type LateGrant struct {
 // lateGrantsHost is what lateGrants needs from the Host.
 type lateGrantsHost interface {
 	LocalHolders(ctx context.Context, ino uint64) ([]LockSummary, error)
+	CheckLease() error
+	HasLostLeader() bool
 }
 
 // lateGrants watches the holders of the resources that opens are waiting for.
@@ -65,8 +72,25 @@ type holderWatch struct {
 	requests map[*Lock]int64
 	timer    *time.Timer
 	pause    time.Duration
-	// excusedAt is when the holder was last one that may be refused.
-	excusedAt int64
+	// startedAt is when the pause last began to grow.
+	startedAt int64
+	// cutOffAt is when this host was last found to have no leader or no lease.
+	cutOffAt int64
+}
+
+// queuePlace is where a request waits, and the mode that it needs there: its own on its file, or an
+// intent on a directory above.
+type queuePlace struct {
+	ino  uint64
+	mode queue.Mode
+}
+
+func queuePlaceOf(l *Lock) queuePlace {
+	place := queuePlace{ino: l.entry.WaitsAt(), mode: l.wait.mode}
+	if place.ino != l.entry.Ino {
+		place.mode = place.mode.Intent()
+	}
+	return place
 }
 
 // tryLockDelay is how long after its grant the last try-lock on a resource was refused.
@@ -88,20 +112,28 @@ func (g *lateGrants) addWait(l *Lock) {
 	ino := l.entry.Ino
 	w := g.watches[ino]
 	if w == nil {
-		w = &holderWatch{requests: make(map[*Lock]int64), pause: firstHolderCheck}
-		w.timer = time.AfterFunc(w.pause, func() { g.check(ino, w) })
+		w = &holderWatch{requests: make(map[*Lock]int64), pause: firstHolderCheck, startedAt: g.cfg.Now()}
+		w.timer = time.AfterFunc(w.pause, func() { g.check(w) })
 		g.watches[ino] = w
 	}
 	w.requests[l] = g.cfg.Now()
 }
 
-// removeWait undoes addWait. It accepts any lock.
-func (g *lateGrants) removeWait(l *Lock) {
+// finishWait undoes addWait when l's request is granted or fails. It accepts any lock.
+func (g *lateGrants) finishWait(l *Lock, isGranted bool) {
 	g.mu.AssertHeld()
 	w := g.watches[l.entry.Ino]
 	if w == nil {
 		return
 	}
+	since, isWatched := w.requests[l]
+	if isWatched && isGranted && g.wasWrittenBetween(l.entry.Ino, since, w.cutOffAt) {
+		l.ensureRare().lateGrant.IsLate = true
+	}
+	g.removeRequest(w, l)
+}
+
+func (g *lateGrants) removeRequest(w *holderWatch, l *Lock) {
 	delete(w.requests, l)
 	if len(w.requests) == 0 {
 		w.timer.Stop()
@@ -109,27 +141,55 @@ func (g *lateGrants) removeWait(l *Lock) {
 	}
 }
 
-// check marks the requests that were waiting while the resource had a holder. It also marks those
-// that have waited longer than a try-lock would for anything else, such as a lock on a directory
-// above, or a host that does not answer. That limits the number of questions.
-func (g *lateGrants) check(ino uint64, w *holderWatch) {
-	askedAt := g.cfg.Now()
-	holders := g.findHolders(ino)
-	isInUse := slices.ContainsFunc(holders, func(l LockSummary) bool { return l.Flags&holderquery.RefusableFlag == 0 })
+// wasWrittenBetween reports whether a file's value was last committed between two readings of this
+// host's clock. The time of a commit comes from the wall clock of the writer's host.
+func (g *lateGrants) wasWrittenBetween(ino uint64, from, to int64) bool {
+	if to <= from {
+		return false
+	}
+	n := g.View().Node(ino)
+	if n == nil {
+		return false
+	}
+	writtenAt := n.Mtime - g.bootWallTime().UnixNano()
+	return from < writtenAt && writtenAt <= to
+}
+
+// noteHostGrant asks again at once when a host gets a resource after a long wait. The next regular
+// question could miss a short job, especially while the last one still waits for a dead host.
+func (g *lateGrants) noteHostGrant(ino uint64) {
+	g.mu.AssertHeld()
+	w := g.watches[ino]
+	if w == nil || g.cfg.Now()-w.startedAt < int64(maxHolderCheck) {
+		return
+	}
+	w.startedAt = g.cfg.Now()
+	w.pause = firstHolderCheck / 2 // check doubles it
+	w.timer.Reset(0)
+}
+
+// check marks the requests that were waiting while somebody held the resource, or the directory at
+// which they are queued.
+func (g *lateGrants) check(w *holderWatch) {
+	var late []*Lock
+	for place, requests := range g.groupByPlace(w) {
+		if g.isInUse(place) {
+			late = append(late, requests...)
+		}
+	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.phase == phaseClosed {
 		return
 	}
-	if len(holders) > 0 && !isInUse {
-		w.excusedAt = askedAt
+	if g.isCutOff() {
+		w.cutOffAt = g.cfg.Now()
 	}
-	for l, since := range w.requests {
-		isOverdue := askedAt-max(since, w.excusedAt) >= int64(g.cfg.TryLockTimeout)
-		if isOverdue || (isInUse && since <= askedAt) {
+	for _, l := range late {
+		if _, isWaiting := w.requests[l]; isWaiting {
 			l.ensureRare().lateGrant.IsLate = true
-			g.removeWait(l)
+			g.removeRequest(w, l)
 		}
 	}
 	if len(w.requests) > 0 {
@@ -138,23 +198,47 @@ func (g *lateGrants) check(ino uint64, w *holderWatch) {
 	}
 }
 
-// findHolders returns at least one of a resource's holders, unless none of their hosts answers.
-func (g *lateGrants) findHolders(ino uint64) []LockSummary {
+func (g *lateGrants) groupByPlace(w *holderWatch) map[queuePlace][]*Lock {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	groups := make(map[queuePlace][]*Lock)
+	for l := range w.requests {
+		place := queuePlaceOf(l)
+		groups[place] = append(groups[place], l)
+	}
+	return groups
+}
+
+func (g *lateGrants) isCutOff() bool { return g.host.HasLostLeader() || g.host.CheckLease() != nil }
+
+// isInUse reports whether a holder is in the way, other than one that may be refused itself.
+func (g *lateGrants) isInUse(place queuePlace) bool {
 	g.mu.AssertNotHeld()
-	for p := range g.View().PersistentLocks(ino) {
-		if p.Mode > queue.NL {
-			return []LockSummary{{Mode: p.Mode}}
-		}
+	isInTheWay := func(l LockSummary) bool {
+		return !queue.Compatible(l.Mode, place.mode) && l.Flags&holderquery.RefusableFlag == 0
 	}
 
-	if g.hasLocalHolder(ino) {
+	if g.hasLocalHolder(place.ino) {
 		ctx, cancel := context.WithTimeout(context.Background(), holderquery.Timeout)
 		defer cancel()
-		if holders, _ := g.host.LocalHolders(ctx, ino); len(holders) > 0 {
-			return holders
+		if holders, _ := g.host.LocalHolders(ctx, place.ino); slices.ContainsFunc(holders, isInTheWay) {
+			return true
 		}
 	}
-	return g.queries.FindRemoteHolders(ino)
+	if !g.isCutOff() && slices.ContainsFunc(g.recordedHolders(place.ino), isInTheWay) {
+		return true
+	}
+	return slices.ContainsFunc(g.queries.FindRemoteHolders(place.ino), isInTheWay)
+}
+
+// recordedHolders returns the holders that only the replicated state can name: persistent locks, and
+// the reported locks of hosts that do not answer.
+func (g *lateGrants) recordedHolders(ino uint64) []LockSummary {
+	holders := g.queries.SilentHolders(ino)
+	for p := range g.View().PersistentLocks(ino) {
+		holders = append(holders, LockSummary{Mode: p.Mode})
+	}
+	return holders
 }
 
 // hasLocalHolder is cheaper than LocalHolders, which first waits for the closes that are under way.

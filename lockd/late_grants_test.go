@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -126,10 +127,104 @@ func TestSlowTryLockIsExpectedTheNextTime(t *testing.T) {
 	})
 }
 
-func TestLongWaitForADirectoryIsLate(t *testing.T) {
-	onEitherHost(t, func(r *rig, h *lockd.Host, ino uint64) {
-		r.mustBeLate(h, r.openBehind(r.lock(r.make("/d/"), queue.EX, 1), h, ino, 2*time.Second), true)
+func TestWaitForTheHolderOfADirectoryIsLate(t *testing.T) {
+	for _, mode := range []queue.Mode{queue.PR, queue.EX} {
+		t.Run(mode.String(), func(t *testing.T) {
+			onEitherHost(t, func(r *rig, h *lockd.Host, ino uint64) {
+				r.mustBeLate(h, r.openBehind(r.lock(r.make("/d/"), mode, 1), h, ino, briefWait), true)
+			})
+		})
+	}
+}
+
+// longWait is several times what a try-lock waits for other hosts, and shorter than a lease.
+const longWait = 4 * time.Second
+
+// The open waits behind a request for the directory, which waits for the holder of another file.
+func TestLongWaitBehindARequestIsNotLate(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/d/a")
+		r.lock(r.make("/d/b"), queue.EX, 1)
+		forDirectory := r.request(2, lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}).mustWait()
+		open := r.request(3, plainOpen(ino)).mustWait()
+		faketime.Sleep(longWait)
+		close(forDirectory.cancel)
+		faketime.Sleep(briefWait)
+		r.mustBeLate(r.h, open.mustEnd(nil).l, false)
 	})
+}
+
+// Two hosts wait for a third, which has died. The first to get the lock runs a short job.
+func TestWaitForADeadHostIsLateOnlyBehindAHolder(t *testing.T) {
+	const shortJob = 30 * time.Millisecond
+	for name, wasHeld := range map[string]bool{"cached lock": false, "held lock": true} {
+		// The job must be noticed wherever it falls between two questions.
+		for delay := longWait; delay < longWait+160*time.Millisecond; delay += 50 * time.Millisecond {
+			t.Run(name+"/"+delay.String(), func(t *testing.T) {
+				bubble(t, func(r *rig) {
+					host2, _ := r.start(lockd.Config{Name: "host2"})
+					host3, _ := r.start(lockd.Config{Name: "host3"})
+					ino := r.make("/a")
+					former := r.lock(ino, queue.EX, 1)
+					if !wasHeld {
+						r.h.Release(former)
+					}
+					faketime.Sleep(briefWait)
+					r.m.SetPartitioned(true)
+
+					first := r.requestOn(host2, 2, plainOpen(ino)).mustWait()
+					faketime.Sleep(briefWait)
+					second := r.requestOn(host3, 3, plainOpen(ino)).mustWait()
+					faketime.Sleep(delay)
+					r.log.EndSession(r.h.Status().Session)
+					faketime.Sleep(shortJob)
+					r.mustBeLate(host2, first.mustEnd(nil).l, wasHeld)
+					host2.Release(first.l)
+					faketime.Sleep(briefWait)
+					r.mustBeLate(host3, second.mustEnd(nil).l, true)
+				})
+			})
+		}
+	}
+}
+
+func TestWaitOfACutOffHostIsLateOnlyIfTheFileWasWrittenMeanwhile(t *testing.T) {
+	for _, writeTime := range []string{"never", "before the open", "during the wait"} {
+		t.Run(writeTime, func(t *testing.T) {
+			bubble(t, func(r *rig) {
+				host2, link := r.start(lockd.Config{Name: "host2"})
+				ino := r.make("/a")
+				runJobIf := func(now string) {
+					faketime.Sleep(briefWait)
+					if now == writeTime {
+						r.writeUnderLock(ino)
+					}
+					faketime.Sleep(briefWait)
+				}
+
+				host2.SetLeader("host1")
+				link.SetPartitioned(true)
+				host2.SetLeader("")
+				runJobIf("before the open")
+				open := r.requestOn(host2, 2, plainOpen(ino)).mustWait()
+				runJobIf("during the wait")
+				faketime.Sleep(longWait)
+				link.SetPartitioned(false)
+				host2.SetLeader("host1")
+				faketime.Sleep(longWait)
+				r.mustBeLate(host2, open.mustEnd(nil).l, writeTime == "during the wait")
+			})
+		})
+	}
+}
+
+// writeUnderLock does on the first host what `: >FILE` does.
+func (r *rig) writeUnderLock(ino uint64) {
+	r.Helper()
+	l := r.lock(ino, queue.PW, 1)
+	_, err := r.h.Commit(nil, l, &statepb.Commit{Ino: ino, BaseGeneration: r.h.View().Node(ino).Generation, Change: &statepb.Commit_Whole{}})
+	r.must(err)
+	r.h.Release(l)
 }
 
 func TestReloadKeepsAGrantLate(t *testing.T) {

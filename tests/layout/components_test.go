@@ -27,7 +27,7 @@ var lockdLayout = componentLayout{
 	components: map[string][]string{
 		"deadlockDetector": {"cycleWaits"},
 		"drain":            {},
-		"lateGrants":       {"holderWatch", "tryLockDelay"},
+		"lateGrants":       {"holderWatch", "queuePlace", "tryLockDelay"},
 		"mounts":           {},
 		"nodeChanger":      {"recallWatch"},
 		"notifier":         {},

@@ -127,6 +127,18 @@ func (q *Client) FindRemoteHolders(ino uint64) (holders []LockSummary) {
 	return nil
 }
 
+// SilentHolders returns the modes of the locks that were reported by hosts that have recently failed
+// to answer.
+func (q *Client) SilentHolders(ino uint64) (holders []LockSummary) {
+	v := q.cfg.View()
+	for r := range v.HeldReports(ino, q.cfg.CrowdSize) {
+		if q.hasFailedWithin(r.Session, silentHostTime) && !IsReleased(v, r) {
+			holders = append(holders, LockSummary{Mode: r.Mode})
+		}
+	}
+	return holders
+}
+
 // AwaitSessions waits until the hosts that could grant a resource from their caches have applied
 // every entry that this host has. It returns false if one of them does not answer in time.
 func (q *Client) AwaitSessions(park func(), ino uint64) bool {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-// timeToBeLate is how long an open must wait to count as late, even if no holder could be asked.
+// timeToBeLate lets a waiting open ask for the holders several times.
 const timeToBeLate = 1500 * time.Millisecond
 
 // guardFunctions defines guards as programs write them for a local disk. Each takes its lock file,
@@ -95,6 +96,75 @@ func TestLoopsThatReopenTheLockFileAllSucceed(t *testing.T) {
 		if r := p.Wait(); r.Code != 0 {
 			t.Errorf("a loop has failed: %+v", r)
 		}
+	}
+}
+
+// guardedJob prints whether it has run. The job lasts until $M/finish exists.
+const guardedJob = `( flock -n 9 || { echo busy; exit; }; echo ran; until [ -e $M/finish ]; do sleep 0.05; done ) 9>$M/job`
+
+// Nobody holds the lock, but the opens wait for an election, for a dead host's cached lock, or for both.
+func TestGuardedJobRunsOnceAfterAFailure(t *testing.T) {
+	t.Parallel()
+	for _, failure := range []struct {
+		name                    string
+		isLeader, hasCachedLock bool
+	}{
+		{"election", true, false},
+		{"cached lock", false, true},
+		{"both", true, true},
+	} {
+		t.Run(failure.name, func(t *testing.T) {
+			t.Parallel()
+			c := harness.StartCluster(t, harness.ClusterOptions{})
+			failed := c.Leader()
+			if !failure.isLeader {
+				failed = c.OtherHosts(failed)[0]
+			}
+			survivors := c.OtherHosts(failed)
+			first, second, observer := c.Hosts[survivors[0]].Shell(t), c.Hosts[survivors[1]].Shell(t), c.Hosts[survivors[0]].Shell(t)
+			first.MustRun("python3 -SIc 'import os, sys; os.mknod(sys.argv[1])' $M/job")
+			if failure.hasCachedLock {
+				c.Hosts[failed].Shell(t).MustRun("true 9<>$M/job")
+			}
+			for _, s := range []*harness.Shell{first, second} {
+				s.WaitUntil(`[ -e $M/job ] && [ -z "$(ls $M/.lockfs/held)" ]`)
+			}
+
+			c.Hosts[failed].Pause(t)
+			jobs := []*harness.Pending{first.Start(guardedJob), second.Start(guardedJob)}
+			observer.WaitUntil("ls $M/.lockfs/held/job")
+			awaitWaiters(observer, "job", 1)
+			jobs[0].MustWait(timeToBeLate)
+			observer.MustRun("mkdir $M/finish")
+			outcomes := []string{strings.TrimSpace(jobs[0].Wait().Out), strings.TrimSpace(jobs[1].Wait().Out)}
+			slices.Sort(outcomes)
+			if want := []string{"busy", "ran"}; !slices.Equal(outcomes, want) {
+				t.Errorf("outcomes = %q, want %q", outcomes, want)
+			}
+		})
+	}
+}
+
+// The job starts and ends on another host while the open waits for the cluster.
+func TestGuardedJobIsNotRepeatedByAHostThatWasCutOff(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
+	cutOff := c.OtherHosts(c.Leader())[0]
+	other, observer := c.Hosts[c.Leader()].Shell(t), c.Hosts[cutOff].Shell(t)
+	other.MustRun("mkdir $M/finish; : >$M/job")
+	observer.WaitUntil("[ -e $M/finish ] && [ -e $M/job ]")
+
+	c.Network.CutLink(cutOff)
+	late := c.Hosts[cutOff].Shell(t).Start(guardedJob)
+	observer.WaitUntil("grep -qx waiting=1 $M/.lockfs/status")
+	if out := other.MustRun(guardedJob); strings.TrimSpace(out) != "ran" {
+		t.Fatalf("the job on the connected host printed %q, want ran", out)
+	}
+	observer.WaitUntil("grep -q ^contact-lost= $M/.lockfs/status")
+	late.MustWait(timeToBeLate)
+	c.Network.RestoreLink(cutOff)
+	if out := late.Wait().Out; strings.TrimSpace(out) != "busy" {
+		t.Errorf("the job on the host that was cut off printed %q, want busy", out)
 	}
 }
 
