@@ -61,6 +61,7 @@ or Ctrl-C. To continue waiting, run drain again.`,
 		if err != nil {
 			return err
 		}
+		warnIfCutOff(cmd, status)
 
 		d := drainer{daemon: &daemon, printer: drainPrinter{out: cmd.OutOrStdout(), host: status.Get("host"), mount: daemon.mount}}
 		if *shouldEnd {

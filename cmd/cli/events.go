@@ -55,7 +55,8 @@ line with a count, n. Byte-range locks are not recorded.`,
   grep -m 1 '^value' /locks/orders@events`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   COUNT notices were printed", "1   no notice arrived within SECONDS", "64  usage error",
-			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),
+			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running",
+			"74  with --since or -w: this host cannot reach its cluster, so events may be missing"),
 	}
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing until interrupted")
 	cmd.Flags().IntVarP(&count, "count", "n", 1, "exit after `COUNT` notices")
@@ -99,6 +100,9 @@ line with a count, n. Byte-range locks are not recorded.`,
 		for event, err := range watchName(ctx, m.PathInMount(path), path) {
 			switch {
 			case errors.Is(err, context.Canceled):
+				if fault := m.DescribeStaleView(); fault != "" {
+					return &exit.Error{Op: "events", Path: m.PathInMount(path), What: "no notice arrived, but " + fault, Code: exit.Lost}
+				}
 				return exit.Status(exit.Busy)
 			case errors.Is(err, syscall.ESTALE):
 				return &exit.Error{Op: "events", Path: m.PathInMount(path), What: "the directory has been removed",

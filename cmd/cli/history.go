@@ -97,5 +97,5 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 			return err
 		}
 	}
-	return nil
+	return failIfStale(cmd, m.DescribeStaleView(), "events")
 }

@@ -234,12 +234,16 @@ func shouldRevokeUntilGone(l control.Lock, err error) bool {
 	return errors.Is(err, os.ErrNotExist) && (l.HasKey() || l.IsHold())
 }
 
-// findHolders returns the locks that are held on the resource and for which isMeant returns true.
+// findHolders returns the locks that are held on the resource and for which isMeant returns true. It
+// fails on a host that is cut off, whose listing says nothing about who holds the lock.
 //
 // An empty listing can be misleading. The file system may have been unmounted, or a lock may have
 // been between two holders. If findHolders finds nothing, it therefore checks that the daemon is
 // running, and lists the locks once more.
 func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
+	if fault := r.mount.DescribeStaleView(); fault != "" {
+		return nil, &exit.Error{Op: "revoke", Path: "/" + r.path, What: fault, Do: "run the command on another host", Code: exit.Lost}
+	}
 	for range 2 {
 		held, err := r.holders()
 		if err != nil {

@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -12,7 +13,7 @@ func statusCommand() *cobra.Command {
 		Short: "show the state of this host and its cluster",
 		Long: `status prints .lockfs/status: the host, its session and lease, its copy of the log, the number of
 files, bytes and locks, the limits, and per-user usage. Only root and the daemon's user can see
-other users' usage.
+other users' usage. If this host has lost contact with its cluster, status prints a warning.
 
 A daemon that is waiting for its cluster has no mount yet. status locates it through its data
 directory and reports what it is waiting for. A witness is located in the same way.`,
@@ -35,6 +36,7 @@ directory and reports what it is waiting for. A witness is located in the same w
 		if err != nil {
 			return err
 		}
+		warnIfCutOff(cmd, fields)
 
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), fields)
@@ -46,4 +48,11 @@ directory and reports what it is waiting for. A witness is located in the same w
 		return output.Table(cmd.OutOrStdout(), rows)
 	}
 	return cmd
+}
+
+// warnIfCutOff is for a command that is about this host, and therefore works without its cluster.
+func warnIfCutOff(cmd *cobra.Command, status control.Fields) {
+	if text := control.DescribeLostContact(status); text != "" {
+		output.Linef(cmd.ErrOrStderr(), "lockfs: %s: %s", cmd.Name(), text)
+	}
 }

@@ -33,7 +33,7 @@ that level. Pass --now to skip the one-hour wait.
 		Args: argumentCount(0, 0, ""),
 		Annotations: exitCodes("0   success; with --now, the cluster is at the newest level that its hosts support", "64  usage error",
 			"65  refused: a host is unreachable or does not support the next level, or there is no leader",
-			"69  no daemon responds"),
+			"69  no daemon responds", "74  this host cannot reach its cluster, so the level may be out of date"),
 	}
 	cmd.Flags().SortFlags = false
 	now := cmd.Flags().Bool("now", false, "raise the format level immediately if all hosts support the next one")
@@ -61,9 +61,14 @@ that level. Pass --now to skip the one-hour wait.
 		}
 
 		if *asJSON {
-			return output.JSON(cmd.OutOrStdout(), f)
+			err = output.JSON(cmd.OutOrStdout(), f)
+		} else {
+			err = printFormatLevel(cmd.OutOrStdout(), &f)
 		}
-		return printFormatLevel(cmd.OutOrStdout(), &f)
+		if err != nil {
+			return err
+		}
+		return failIfStale(cmd, d.describeStaleView(), "format level")
 	}
 	return cmd
 }

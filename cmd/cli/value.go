@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // maxStdin limits what `value --set -` reads. The daemon's own limit is far lower.
@@ -37,7 +38,7 @@ lock, write to PATH@pw,held.`,
   lockfs value 9`,
 		Args: argumentCount(1, 1, "FD"),
 		Annotations: exitCodes("0   success", "64  usage error, or FD is not open", "65  the lock mode does not allow this, or the value is too large",
-			"69  FD is not a file in a lockfs mount", "73  no space left", "74  the lock was lost"),
+			"69  FD is not a file in a lockfs mount", "73  no space left", "74  the lock was lost, or FD has none and this host cannot reach its cluster"),
 	}
 	cmd.Flags().StringVar(&set, "set", "", "replace the value with `VALUE`; - reads it from standard input")
 	asJSON := jsonFlag(cmd.Flags())
@@ -46,7 +47,7 @@ lock, write to PATH@pw,held.`,
 		if _, err := strconv.Atoi(args[0]); err != nil && args[0] != "" {
 			return pathGivenError(args[0], cmd.Flags().Changed("set"))
 		}
-		fd, _, err := control.Descriptor("value", args[0])
+		fd, info, err := control.Descriptor("value", args[0])
 		if err != nil {
 			return err
 		}
@@ -54,6 +55,11 @@ lock, write to PATH@pw,held.`,
 			return setValue(cmd.InOrStdin(), fd, set)
 		}
 
+		if queue.Mode(info.Mode) == queue.None {
+			if fault := describeStaleViewOf(fd); fault != "" {
+				return &exit.Error{Op: "value", Path: exit.FD(fd), What: fault, Code: exit.Lost}
+			}
+		}
 		v, err := ioc.GetValue(fd)
 		if err != nil {
 			return exit.Of("value", exit.FD(fd), err)
@@ -68,6 +74,20 @@ lock, write to PATH@pw,held.`,
 		return err
 	}
 	return cmd
+}
+
+// describeStaleViewOf calls DescribeStaleView on the mount of a descriptor. Without a lock, nothing
+// else keeps its value current.
+func describeStaleViewOf(fd int) string {
+	path, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
+	if err != nil {
+		return ""
+	}
+	m, _, err := control.Find("value", filepath.Dir(path))
+	if err != nil {
+		return ""
+	}
+	return m.DescribeStaleView()
 }
 
 // isKeyWithoutValue reports whether v is an empty value in an application's directory. A key's file

@@ -1,9 +1,13 @@
 package control
 
 import (
+	"errors"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 // DescribeLostContact returns a message that says when the daemon lost contact with a majority of
@@ -17,18 +21,55 @@ func (m Mount) DescribeLostContact() string {
 	return DescribeLostContact(status)
 }
 
-// DescribeStaleView says why the daemon's answers may be out of date, or returns "". Unlike
-// DescribeLostContact, it includes a host that has contact but no lease, and may still be catching up.
+// contactPollInterval is how often DescribeStaleView reads the status while it waits for the leader.
+const contactPollInterval = 100 * time.Millisecond
+
+// DescribeStaleView brings the daemon's copy of the state up to date, and returns "". If it cannot,
+// it says why the daemon's answers may be out of date. Call it before reading them.
+//
+// A host takes seconds to notice that it is cut off, so its status alone would not do. The call
+// waits until the leader answers, or until the status shows a reason. It also returns "" if the
+// daemon cannot be queried.
 func (m Mount) DescribeStaleView() string {
-	status, err := m.Status("status")
+	var caughtUp chan error
+	for {
+		status, err := m.Status("status")
+		if err != nil {
+			return ""
+		}
+		if text := DescribeLostContact(status); text != "" {
+			return text
+		}
+		if status.Get("session") == "0" {
+			return "this host has no session with its cluster"
+		}
+
+		if caughtUp == nil {
+			caughtUp = make(chan error, 1)
+			go func() { caughtUp <- m.catchUp() }()
+		}
+		select {
+		case err := <-caughtUp:
+			if errors.Is(err, unix.EIO) {
+				return "this host cannot reach its cluster"
+			}
+			return ""
+		case <-time.After(contactPollInterval):
+		}
+	}
+}
+
+// catchUp waits until the daemon has applied everything that the cluster has committed. The check of
+// a sequencer begins with that, even if its file cannot exist. Unlike fsync(2) of a directory, it
+// needs no permission, and leaves the kernel's caches alone.
+func (m Mount) catchUp() error {
+	fd, err := unix.Open(m.ControlPath("status"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return ""
+		return err
 	}
-	text := DescribeLostContact(status)
-	if text == "" && status.Get("session") == "0" {
-		return "this host has no session with its cluster"
-	}
-	return text
+	defer unix.Close(fd)
+	_, err = ioc.CheckSequencer(fd, "lockfs1:EX:1:/.lockfs")
+	return err
 }
 
 // DescribeLostContact is like Mount.DescribeLostContact, for status fields that are already known.

@@ -118,6 +118,9 @@ func WatchCommand() *cobra.Command {
 			signal.Stop(signals) // a second one kills us, and with us the command
 			cancel()
 		}()
+		if *isOnce {
+			w.awaitLatestState(ctx)
+		}
 		updates := source{path: args[0], wantsMembers: *wantsMembers}.start(ctx)
 		return supervise.ReapOrphansDuring(func() error { return w.run(ctx, updates) })
 	}

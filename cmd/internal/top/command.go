@@ -38,7 +38,8 @@ often if reading the locks is slow.`,
 		Annotations: map[string]string{"exit": `  0   quit with q, or N tables were printed
   64  usage error, or PATH is required because there are several mounts
   66  PATH cannot be opened
-  69  PATH is not in a lockfs mount, or its daemon is not running`},
+  69  PATH is not in a lockfs mount, or its daemon is not running
+  74  this host cannot reach its cluster, so a table may be out of date`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return exit.Usagef("top", "unexpected argument %q", args[1])

@@ -1,12 +1,14 @@
 package top
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -50,11 +52,16 @@ const period = time.Second
 func pauseAfter(took time.Duration) time.Duration { return max(period-took, 3*took) }
 
 // printRounds prints the given number of tables or JSON objects, or runs forever if rounds is 0.
+// It fails in the end if one of them may have been out of date.
 func (w *monitor) printRounds(to io.Writer, rounds int, asJSON bool) error {
+	var stale error
 	for n := 1; ; n++ {
 		r, err := w.readSample()
 		if err != nil {
 			return err
+		}
+		if r.staleReason != "" {
+			stale = &exit.Error{Op: "top", What: r.staleReason + "; showing the last known locks", Code: exit.Lost}
 		}
 
 		rows := w.apply(r.rows)
@@ -69,7 +76,7 @@ func (w *monitor) printRounds(to io.Writer, rounds int, asJSON bool) error {
 		}
 
 		if err != nil || n == rounds {
-			return err
+			return cmp.Or(err, stale)
 		}
 		time.Sleep(pauseAfter(r.readTime))
 	}

@@ -17,7 +17,8 @@ type sample struct {
 	hosts    []control.Fields
 	rows     []row
 
-	hasNoLease bool // the host cannot list the locks, so there are no rows
+	hasNoLease  bool   // the host cannot list the locks, so there are no rows
+	staleReason string // why the sample may be out of date; empty if it is current
 }
 
 // A row is a lock or a waiting request.
@@ -30,7 +31,8 @@ type row struct {
 
 // readLocks takes a sample of the locks and requests at or below path.
 func readLocks(m control.Mount, path string) (sample, error) {
-	r := sample{time: time.Now()}
+	r := sample{staleReason: m.DescribeStaleView()}
+	r.time = time.Now()
 	var err error
 	r.hosts, err = m.Hosts("top")
 	if err != nil {
@@ -70,12 +72,13 @@ type jsonSample struct {
 	Held    int              `json:"held"` // Held and Waiting ignore the filter
 	Waiting int              `json:"waiting"`
 	Hosts   []control.Fields `json:"hosts"`
-	Locks   []control.Fields `json:"locks"` // only those that match the filter
+	Locks   []control.Fields `json:"locks"`           // only those that match the filter
+	Stale   string           `json:"stale,omitempty"` // why the sample may be out of date
 }
 
 func (r *sample) toJSON(rows []row) jsonSample {
 	// Locks is non-nil, so that JSON shows [] rather than null.
-	o := jsonSample{Time: r.time, Hosts: r.hosts, Locks: make([]control.Fields, len(rows))}
+	o := jsonSample{Time: r.time, Hosts: r.hosts, Stale: r.staleReason, Locks: make([]control.Fields, len(rows))}
 	o.Held, o.Waiting = r.count()
 	for i, x := range rows {
 		o.Locks[i] = append(x.AllFields(), control.Field{Key: "waiters", Value: strconv.Itoa(x.waiters)})

@@ -43,6 +43,8 @@ func (r *sample) summary() string {
 	locks := fmt.Sprintf("%d held, %d waiting", held, waiting)
 	if r.hasNoLease {
 		locks = "locks unknown: no lease"
+	} else if r.staleReason != "" {
+		locks = "cut off; last known: " + locks
 	}
 	return fmt.Sprintf("%s  %d of %d hosts alive, leader %s  %s", r.time.Format(time.TimeOnly), alive, len(r.hosts), leader, locks)
 }
