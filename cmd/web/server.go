@@ -11,12 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"golang.org/x/net/netutil"
 )
 
 // Limits for requests.
 const (
 	maxConnections = 256
+	maxRequests    = 256 // concurrent requests, other than health checks
 	maxHeader      = 16 << 10
 	maxGatherings  = 4 // concurrent requests for metrics
 	headerTimeout  = 5 * time.Second
@@ -66,10 +66,11 @@ func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logg
 	}
 
 	s.http = http.Server{
-		Handler: checkRequests(paths, names), MaxHeaderBytes: maxHeader, ReadHeaderTimeout: headerTimeout, ReadTimeout: headerTimeout,
+		Handler: checkRequests(limitRequests(paths), names), ConnState: new(connectionLimit).noteState,
+		MaxHeaderBytes: maxHeader, ReadHeaderTimeout: headerTimeout, ReadTimeout: headerTimeout,
 		WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
-	go func() { s.serveResult <- s.http.Serve(netutil.LimitListener(l, maxConnections)) }()
+	go func() { s.serveResult <- s.http.Serve(l) }()
 	return s
 }
 
