@@ -33,9 +33,11 @@ type backgroundOpen struct {
 	alias    aliasNode
 	openedAt time.Duration
 
-	// The opener's thread may exit or change its groups, so these are read during the OPEN.
-	process uint32
-	groups  []uint32
+	// The opener's thread may exit or change its groups or umask, so these are read during the OPEN.
+	process  uint32
+	groups   []uint32
+	umask    uint32
+	hasUmask bool // false if the directory had no use for it
 
 	placeholder *handle
 	fileID      uint64 // in the handle table
@@ -72,6 +74,10 @@ func (b *backgroundOpen) start(c *lockd.Call) (fileID uint64, _ syscall.Errno) {
 		b.process = process.Tgid(c.PID)
 	}
 	b.groups = b.opens.permissions.VisibilityOf(c).User.ListGroups()
+	if dir := b.opens.node(b.alias.target.dir); dir != nil && permission.NeedsUmask(dir) {
+		b.umask = permission.UmaskOf(c)
+		b.hasUmask = true
+	}
 	b.placeholder = b.opens.newPlaceholder(&b.in)
 	b.fileID = b.opens.handles.add(b.placeholder, c.UID)
 	b.joinFeed(b.placeholder)
@@ -243,6 +249,9 @@ func (b *backgroundOpen) failureNotice(errno syscall.Errno) notice.Notice {
 func (b *backgroundOpen) call(stop <-chan struct{}) *lockd.Call {
 	c := &lockd.Call{PID: b.in.Pid, UID: b.in.Uid, GID: b.in.Gid, Cancel: stop}
 	c.Groups = append([]uint32{c.GID}, b.groups...)
+	if b.hasUmask {
+		c.Umask = func() uint32 { return b.umask }
+	}
 	if c.PID != b.process && process.Tgid(c.PID) != b.process {
 		c.PID = b.process
 	}
@@ -259,7 +268,10 @@ func (b *backgroundOpen) remainingWait() time.Duration {
 }
 
 func (b *backgroundOpen) export() BackgroundOpenHandover {
-	x := BackgroundOpenHandover{FileID: b.fileID, Flags: b.in.Flags, GID: b.in.Gid, Process: b.process, Groups: b.groups}
+	x := BackgroundOpenHandover{
+		FileID: b.fileID, Flags: b.in.Flags, GID: b.in.Gid, Process: b.process, Groups: b.groups,
+		Umask: b.umask, HasUmask: b.hasUmask,
+	}
 	if b.lane != nil {
 		x.ChannelAlias = new(exportAlias(b.alias))
 	}

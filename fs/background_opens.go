@@ -269,6 +269,8 @@ func (s *backgroundOpens) importOpen(x BackgroundOpenHandover, laneOf laneFinder
 	s.notices.forgetFailure(h)
 
 	b := &backgroundOpen{opens: s, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
+	b.umask = x.Umask
+	b.hasUmask = x.HasUmask
 	b.alias, _ = s.aliases.Get(h.nodeID())
 	if x.ChannelAlias != nil {
 		b.alias = importAlias(*x.ChannelAlias)

@@ -88,7 +88,7 @@ func (ch *channel) open(sender *lockd.Call, r requestline.Request, d attachedDir
 	if d.IsWritable && r.Alias.Mode.Writes() {
 		flags = syscall.O_RDWR
 	}
-	c := &lockd.Call{PID: ch.process, UID: ch.uid, GID: d.GID, Groups: d.Groups, Park: sender.ParkOnce}
+	c := &lockd.Call{PID: ch.process, UID: ch.uid, GID: d.GID, Groups: d.Groups, Umask: sender.Umask, Park: sender.ParkOnce}
 	return ch.channels.backgroundOpens.openForChannel(c, a, flags, &ch.opens)
 }
 

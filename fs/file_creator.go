@@ -78,7 +78,7 @@ func (fc *fileCreator) findOrCreate(c *lockd.Call, in *fuse.OpenIn, a aliasNode,
 		return 0, false, errno
 	}
 
-	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: permission.NewFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
+	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: permission.NewFilePerm(dir, c) | state.KeyHint, Lock: true}
 	op.Uid, op.Gid = permission.NewFileOwner(dir, c)
 	if a.Key != alias.NoKey {
 		op.KeepsFile = a.keepsFileIn(dir)

@@ -75,6 +75,9 @@ type BackgroundOpenHandover struct {
 	Process uint32
 	Groups  []uint32
 
+	Umask    uint32
+	HasUmask bool
+
 	ChannelAlias *AliasHandover // set for a channel's request, whose placeholder has no alias
 }
 

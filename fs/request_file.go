@@ -6,6 +6,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/requestline"
 	"github.com/lockfs/lockfs/lockd/memory"
 )
@@ -29,6 +30,9 @@ func (r *requestFile) write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	if errno := ch.checkSender(c.PID); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
+
+	// One write can bring thousands of new keys.
+	c.Umask = sync.OnceValue(func() uint32 { return permission.ReadUmask(c.PID) })
 
 	rest := data
 	for len(rest) > 0 && ch.feed.HasRoomForAnswers() {

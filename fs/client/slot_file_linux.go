@@ -13,7 +13,7 @@ import (
 )
 
 // openSlot opens one of a semaphore's lock files without locking it. If the file is missing, it is
-// created with the directory's permissions, so that every user of the directory can use the slot.
+// created so that everyone who may write the directory can use the slot.
 func openSlot(ctx context.Context, path string) (int, error) {
 	return openUnlessCanceled(ctx, func() (int, error) { return openOrMakeSlot(path) })
 }
@@ -33,14 +33,17 @@ func openOrMakeSlot(path string) (int, error) {
 	}
 }
 
-// makeSlot creates a slot's file. Like an alias with the create option, it gives root's file to the
-// directory's owner, who could otherwise never take that slot.
+// makeSlot creates a slot's file. Like an alias with the create option, it applies the umask only to
+// those who may not write the directory, and gives root's file to the directory's owner, who could
+// otherwise never take that slot.
 func makeSlot(path string) error {
 	var dir unix.Stat_t
 	if err := unix.Stat(filepath.Dir(path), &dir); err != nil {
 		return err
 	}
-	if err := makeFile(path, dir.Mode&0o666); err != nil {
+	perm := dir.Mode & 0o666
+	writeBits := perm & 0o222
+	if err := makeFile(path, slotMode{perm: perm, unmasked: perm & (writeBits | writeBits<<1)}); err != nil {
 		return err
 	}
 	belongsToRoot := dir.Uid == 0 && dir.Gid == 0
@@ -50,33 +53,44 @@ func makeSlot(path string) error {
 	return nil
 }
 
-// makeFile creates a file with exactly the given permissions, ignoring the umask. Clearing the
-// umask would normally affect every thread of the process. makeFile therefore uses a dedicated
-// thread, which gets a private umask from unshare(2). A container may forbid that call, and the
-// file then has fewer permissions for a moment.
-func makeFile(path string, perm uint32) error {
+// A slotMode says which permissions a new file gets.
+type slotMode struct {
+	perm     uint32
+	unmasked uint32 // the part of perm to which the umask does not apply
+}
+
+// makeFile creates a file. Changing the umask would normally affect every thread of the process.
+// makeFile therefore uses a dedicated thread, which gets a private umask from unshare(2). A container
+// may forbid that call, and the file then has fewer permissions for a moment.
+func makeFile(path string, mode slotMode) error {
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		hasOwnUmask := unix.Unshare(unix.CLONE_FS) == nil
 		if hasOwnUmask {
-			unix.Umask(0)
+			umask := unix.Umask(0)
+			unix.Umask(umask &^ int(mode.unmasked))
 		}
-		err := unix.Mknod(path, unix.S_IFREG|perm, 0)
+		err := unix.Mknod(path, unix.S_IFREG|mode.perm, 0)
 		if err == nil && !hasOwnUmask {
-			err = setPermissions(path, perm)
+			err = addPermissions(path, mode.unmasked)
 		}
 		result <- err
 	}()
 	return <-result
 }
 
-// setPermissions is like chmod(2), but follows no symbolic link that another user has put there.
-func setPermissions(path string, perm uint32) error {
+// addPermissions adds bits to a file's mode. It follows no symbolic link that another user has put
+// there.
+func addPermissions(path string, perm uint32) error {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK|unix.O_NOFOLLOW)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	return unix.Fchmod(fd, perm)
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return err
+	}
+	return unix.Fchmod(fd, st.Mode&0o666|perm)
 }

@@ -118,13 +118,8 @@ func Groups(tid uint32) ([]uint32, error) {
 // Umask returns the umask of a thread. It is unknown if the thread has exited or is in another PID
 // namespace.
 func Umask(tid uint32) (umask uint32, known bool) {
-	var path pathBuffer
-	var buf [4096]byte
-	text, err := readAll(unix.AT_FDCWD, path.format(tid, "/status"), buf[:])
-	if err != nil {
-		return 0, false
-	}
-	line, _ := FindField(text, "Umask:")
+	var buf [256]byte // the umask is on the second line, after the name
+	line, _ := FindField(recentStatusFiles.read(tid, buf[:]), "Umask:")
 	word, _ := nextWord(line)
 	mask, err := strconv.ParseUint(string(word), 8, 32)
 	return uint32(mask), err == nil
@@ -134,9 +129,9 @@ func Umask(tid uint32) (umask uint32, known bool) {
 // returns the name of the process instead. Go reuses threads, so one that has requested a lock may
 // later get that special name, which should not be shown as the holder's.
 func Comm(tid uint32) string {
-	comm := recentCommFiles.readName(tid)
+	comm := readName(tid)
 	if comm == MonitorThread {
-		return recentCommFiles.readName(Tgid(tid))
+		return readName(Tgid(tid))
 	}
 	return comm
 }

@@ -12,7 +12,7 @@ func TestMonitorThreadIsListedUnderTheNameOfItsProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, thread := range threads {
-		if tid, _ := parseNumber([]byte(thread.Name())); recentCommFiles.readName(uint32(tid)) == MonitorThread {
+		if tid, _ := parseNumber([]byte(thread.Name())); readName(uint32(tid)) == MonitorThread {
 			if info, err := ReadInfo(uint32(tid)); err != nil || info.Comm != Comm(uint32(os.Getpid())) {
 				t.Errorf("ReadInfo = %+v, %v, want the name of the process", info, err)
 			}

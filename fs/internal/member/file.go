@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"syscall"
@@ -203,8 +204,12 @@ func (f *File) newRegister(c *lockd.Call, r request) (*statepb.Register, error) 
 		if refusal := source.CheckCreation(c, dir, f.state.Name); refusal != 0 {
 			return nil, refusal
 		}
-		op.Perm = permission.NewFilePerm(dir, c.PID)
+		op.Perm = permission.NewFilePerm(dir, c)
 		op.Uid, op.Gid = permission.NewFileOwner(dir, c)
+		if lostReaders := dir.Perm & 0o044 &^ op.Perm; lostReaders != 0 { // a watch would not tell them
+			source.Permissions.Logger.Warn("a member's umask hides it from users who may list its service",
+				"service", f.state.Path, "member", f.state.Name, "uid", c.UID, "mode", fmt.Sprintf("%04o", op.Perm))
+		}
 	} else if isOwn || source.Permissions.OnFile(c, n, 0).Includes(permission.Write) {
 		op.Ino = n.Ino
 	} else {

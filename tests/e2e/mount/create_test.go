@@ -132,7 +132,7 @@ func TestCreatingAliasFollowsTheFileThatItLocks(t *testing.T) {
 func TestModeOfANewKey(t *testing.T) {
 	t.Parallel()
 	_, s, _ := startKeyHosts(t)
-	for dir, want := range map[string]string{"777": "666", "750": "640", "1777": "640"} {
+	for dir, want := range map[string]string{"777": "666", "750": "640", "755": "640", "2775": "660", "1777": "640"} {
 		got := s.MustRun(fmt.Sprintf("umask 027; mkdir -m %s $M/%[1]s; cat $M/%[1]s/k@ex,create; stat -c %%a $M/%[1]s/k", dir))
 		if got != want+"\n" {
 			t.Errorf("mode in a directory with mode %s = %q, want %s", dir, got, want)

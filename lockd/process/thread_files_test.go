@@ -22,37 +22,36 @@ func TestKeptCommFileNeverShowsAnOldName(t *testing.T) {
 	must(err)
 	must(child.Start())
 
-	var files commFiles
 	pid := uint32(child.Process.Pid)
 	lines := bufio.NewScanner(output)
 	for _, want := range []string{"sh", "bash"} {
 		_, err := fmt.Fprintln(input)
 		must(err)
 		lines.Scan()
-		if got := files.readName(pid); got != want {
+		if got := readName(pid); got != want {
 			t.Errorf("name = %q, want %q", got, want)
 		}
 	}
 
 	// Pretend that the child had this process's ID, which was then reused.
 	own := uint32(os.Getpid())
-	stale := openCommFile(pid)
+	stale := recentCommFiles.open(pid)
 	stale.tid = own
 	must(input.Close())
 	must(child.Wait())
-	if got := files.readName(pid); got != "" {
+	if got := readName(pid); got != "" {
 		t.Errorf("name after the exit = %q, want none", got)
 	}
-	slotCount := uint32(len(files.slots))
-	files.slots[own%slotCount].Store(stale)
+	slotCount := uint32(len(recentCommFiles.slots))
+	recentCommFiles.slots[own%slotCount].Swap(stale).close()
 	want, err := os.ReadFile("/proc/self/comm")
 	must(err)
-	if got := files.readName(own); got+"\n" != string(want) {
+	if got := readName(own); got+"\n" != string(want) {
 		t.Errorf("name of a reused ID = %q, want %q", got, want)
 	}
 
 	const maxPID = 1 << 22
-	if got := files.readName(own + slotCount*maxPID); got != "" {
+	if got := readName(own + slotCount*maxPID); got != "" {
 		t.Errorf("name of an unused ID in the same slot = %q, want none", got)
 	}
 }
@@ -61,13 +60,13 @@ func BenchmarkCommFiles(b *testing.B) {
 	pid := uint32(os.Getpid())
 	b.Run("kept", func(b *testing.B) {
 		for b.Loop() {
-			recentCommFiles.readName(pid)
+			readName(pid)
 		}
 	})
 	b.Run("reopened", func(b *testing.B) {
 		for b.Loop() {
-			file := openCommFile(pid)
-			file.readName(pid)
+			file := recentCommFiles.open(pid)
+			file.read(pid, make([]byte, 64))
 			file.close()
 		}
 	})
