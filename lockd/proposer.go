@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -202,9 +203,18 @@ func (p *proposer) addLimits(cmd *statepb.Command) {
 	userLimit := uint64(p.cfg.Limits.UserLocks)
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Persist:
-		op.Persist.Limit, op.Persist.UserLimit = uint64(p.cfg.Limits.Locks), userLimit
+		v := p.View()
+		op.Persist.Limit = uint64(p.cfg.Limits.Locks)
+		limit := quota.Limit{Total: cmp.Or(op.Persist.Limit, v.Limits().HostLocks), PerUser: userLimit}
+		used := quota.Use{Total: uint64(v.PersistentLockCount()), ByUser: uint64(v.UsageOf(op.Persist.Holder.GetUid()).PersistentLocks)}
+		op.Persist.UserLimit = limit.LeavingRoom(used).PerUser
 	case *statepb.Command_RangeLock:
-		op.RangeLock.UserLimit = userLimit
+		// The total is this host's, whereas the state counts a user's ranges on all hosts.
+		v := p.View()
+		s, _ := v.Session(p.session.loadID())
+		limit := quota.Limit{Total: v.Limits().Ranges, PerUser: userLimit}
+		used := quota.Use{Total: s.Ranges, ByUser: uint64(v.UsageOf(op.RangeLock.Uid).Ranges)}
+		op.RangeLock.UserLimit = limit.LeavingRoom(used).PerUser
 	case *statepb.Command_RangeUnlock:
 		op.RangeUnlock.UserLimit = userLimit
 	}

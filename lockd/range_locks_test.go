@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -220,5 +221,28 @@ func TestRangeWaitsThroughClose(t *testing.T) {
 		waiting.mustWait()
 		r.h.DropRanges(ino, 1)
 		waiting.mustEnd(nil)
+	})
+}
+
+func TestOneUsersRangesLeaveRoomForOthers(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		_, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{Ranges: 100}}})
+		r.must(err)
+		fill := func(pid uint32) (count uint64) {
+			for ; count < 200; count++ {
+				want := lockd.Range{Owner: uint64(pid), Start: 2 * count, End: 2 * count, PID: pid}
+				if _, err := r.h.LockRange(call(pid), ino, want, false); err != nil {
+					break
+				}
+			}
+			return count
+		}
+		// Each new range needs room for two.
+		if got, want := [2]uint64{fill(1), fill(2)}, [2]uint64{89, 5}; got != want {
+			t.Errorf("the two users get %v ranges, want %v", got, want)
+		}
+		r.h.DropRanges(ino, 1)
+		r.h.DropRanges(ino, 2)
 	})
 }

@@ -115,6 +115,8 @@ func describeReachedLimit(status control.Fields, uid uint32) string {
 			return fmt.Sprintf("this user has too many %s (max-user-%s is %d)", l.noun, l.setting, limit.PerUser)
 		case errors.Is(err, quota.ErrFull):
 			return fmt.Sprintf("this host has too many %s (max-%s is %d)", l.noun, l.setting, limit.Total)
+		case l.ofHost != "" && limit.LeavingRoom(used).Check(uid, used, 1) != nil:
+			return fmt.Sprintf("this user has too many %s (the rest of max-%s, which is %d, is kept for other users)", l.noun, l.setting, limit.Total)
 		}
 	}
 	return ""

@@ -5,6 +5,9 @@
 //	├── each other user: at most PerUser ──────────────┤ reserve │
 //	├── root ────────────────────────────────────────────────────┤
 //
+// For a host's limits, [Limit.LeavingRoom] also keeps the 5% before root's reserve from a user who
+// has half of the total. So one user cannot shut out the others, and loses little when alone.
+//
 // Several users together can exhaust the total if their per-user limits add up to more. A chown(2)
 // by root may push a user past their limit.
 //
@@ -60,6 +63,24 @@ func (l Limit) Check(uid uint32, used Use, more uint64) error {
 // Reserve returns the part of the total that only root may use.
 func (l Limit) Reserve() uint64 { return l.Total / reserveDivisor }
 
+// LeavingRoom returns the limit for a user's next request, with PerUser lowered so that other users
+// keep some room. Once a user has half of the total, they get no more while 90% of it is in use.
+//
+// A fixed share would not do. A small one would hurt a machine with one busy user, and a large one
+// would leave nothing if the others already use the rest.
+//
+// The replicated state must not call this, because hosts of different versions would disagree. A
+// host puts the result into its command instead.
+func (l Limit) LeavingRoom(used Use) Limit {
+	crowdedAt := int64(l.Total - 2*l.Reserve())
+	free := crowdedAt - int64(used.Total)
+	share := uint64(max(int64(used.ByUser)+free, int64(l.Total+1)/2))
+	if l.PerUser == 0 || share < l.PerUser {
+		l.PerUser = share
+	}
+	return l
+}
+
 // Counter tracks the use of one kind of resource per user. The zero value is ready to use.
 type Counter struct {
 	total  int
@@ -93,5 +114,15 @@ func (c *Counter) ByUser() map[uint32]int { return maps.Clone(c.byUser) }
 // Check returns nil if the limit allows a user to consume the given number of additional units, on
 // top of the current counts.
 func (c *Counter) Check(l Limit, uid uint32, more int) error {
-	return l.Check(uid, Use{Total: uint64(c.total), ByUser: uint64(c.byUser[uid])}, uint64(more))
+	return l.Check(uid, c.useOf(uid), uint64(more))
+}
+
+// CheckLeavingRoom is like Check, but also applies [Limit.LeavingRoom].
+func (c *Counter) CheckLeavingRoom(l Limit, uid uint32, more int) error {
+	used := c.useOf(uid)
+	return l.LeavingRoom(used).Check(uid, used, uint64(more))
+}
+
+func (c *Counter) useOf(uid uint32) Use {
+	return Use{Total: uint64(c.total), ByUser: uint64(c.byUser[uid])}
 }

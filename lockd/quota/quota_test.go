@@ -29,6 +29,35 @@ func TestRootKeepsAReserveAndHasNoLimitOfItsOwn(t *testing.T) {
 	}
 }
 
+func TestRunawayUserLeavesRoomForOthers(t *testing.T) {
+	const runaway, busy, newcomer = 1, 2, 3
+	for _, c := range []struct {
+		limit      Limit
+		ofBusyUser int
+		want       [3]int // what the runaway, the newcomer and root then get
+	}{
+		{Limit{Total: 100}, 0, [3]int{90, 5, 5}},
+		{Limit{Total: 100}, 30, [3]int{60, 5, 5}},
+		{Limit{Total: 100}, 43, [3]int{50, 2, 5}},
+		{Limit{Total: 100, PerUser: 100}, 0, [3]int{90, 5, 5}},
+		{Limit{Total: 100, PerUser: 10}, 0, [3]int{10, 10, 80}},
+		{Limit{Total: 1}, 0, [3]int{1, 0, 0}},
+	} {
+		var counts Counter
+		counts.Add(busy, c.ofBusyUser)
+		var got [3]int
+		for i, uid := range []uint32{runaway, newcomer, Root} {
+			for counts.CheckLeavingRoom(c.limit, uid, 1) == nil {
+				counts.Add(uid, 1)
+				got[i]++
+			}
+		}
+		if got != c.want {
+			t.Errorf("%+v: the users get %v", c, got)
+		}
+	}
+}
+
 func TestCounterForgetsUsersThatHaveNothing(t *testing.T) {
 	var c Counter
 	c.Add(1, 3)

@@ -118,6 +118,9 @@ func (v *View) persistentFrom(k PersistentKey) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) { v.persistent.ScanFrom(ReportKey(k), yield) }
 }
 
+// PersistentLockCount returns the number of persistent locks and orphan locks in the cluster.
+func (v *View) PersistentLockCount() int { return v.persistent.Len() }
+
 // AllPersistentLocks returns the persistent locks and orphan locks of all resources.
 func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] {
 	return v.persistent.Scan

@@ -18,13 +18,15 @@ func waitLimitOf(host *lockd.Host, uid uint32) *quota.Limit {
 
 // countSpareWaiters returns how many more requests the feed's user may queue on this host.
 func (f *Feed) countSpareWaiters() int {
-	ownSpare := int(f.waitLimit.PerUser)
-	sharedSpare := int(f.waitLimit.Total - f.waitLimit.Reserve())
+	var used quota.Use
 	for uid, usage := range f.table.Host.UsageByUser() {
-		sharedSpare -= usage.Waiting
+		used.Total += uint64(usage.Waiting)
 		if uid == f.key.UID {
-			ownSpare -= usage.Waiting
+			used.ByUser = uint64(usage.Waiting)
 		}
 	}
+	limit := f.waitLimit.LeavingRoom(used)
+	ownSpare := int(limit.PerUser) - int(used.ByUser)
+	sharedSpare := int(limit.Total-limit.Reserve()) - int(used.Total)
 	return max(0, min(ownSpare, sharedSpare))
 }

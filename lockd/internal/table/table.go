@@ -104,7 +104,7 @@ func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
 // HasCapacityForLocks reports whether a user may take n more locks. Requests that are replayed
 // during a reload always fit, even if the limits were lowered.
 func (t *Table) HasCapacityForLocks(uid uint32, n int) bool {
-	return t.isReloading || t.lockCount.Check(t.cfg.LockLimit(), uid, n) == nil
+	return t.isReloading || t.lockCount.CheckLeavingRoom(t.cfg.LockLimit(), uid, n) == nil
 }
 
 // HasCapacityForWaiter reports whether l's user may have one more waiting request. The limit is
@@ -115,7 +115,7 @@ func (t *Table) HasCapacityForWaiter(l *Lock, mode queue.Mode, flags queue.Flags
 	if NeverWaitsForHolder(mode, flags) {
 		limit = quota.Limit{Total: 2 * limit.Total, PerUser: 2 * limit.PerUser}
 	}
-	return t.isReloading || t.waitCount.Check(limit, l.UID, 1) == nil
+	return t.isReloading || t.waitCount.CheckLeavingRoom(limit, l.UID, 1) == nil
 }
 
 // Config returns the table's configuration, with defaults filled in.

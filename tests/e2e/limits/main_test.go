@@ -21,6 +21,11 @@ func TestMain(m *testing.M) {
 // Two ordinary users.
 const userA, userB = 61001, 61002
 
+// asUser returns a prefix that runs a command as the given user.
+func asUser(uid int) string {
+	return fmt.Sprintf("setpriv --reuid %d --regid %[1]d --clear-groups ", uid)
+}
+
 // startDaemon starts a daemon, and makes the root of its mount writable by every user.
 func startDaemon(t testing.TB, args ...string) *harness.Daemon {
 	fixture.NeedRoot(t) // the programs act as several users

@@ -50,6 +50,30 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 	}
 }
 
+func TestRunawayUserLeavesRoomWithoutPerUserLimits(t *testing.T) {
+	for thing, want := range map[string]string{"locks": "89 5", "waiters": "90 5", "orphans": "90 5"} {
+		t.Run(thing, func(t *testing.T) {
+			t.Parallel()
+			limit := "locks"
+			if thing == "waiters" {
+				limit = thing
+			}
+			d := startDaemon(t, "--max-"+limit, "100")
+			d.Shell(t).MustRun(`touch $M/held; install -m 666 /dev/null $M/shared; exec 9<>$M/held`)
+			runaway := take(t, d, userA, thing)
+			if thing != "orphans" { // the status has no total for those
+				out := d.MustRunScript(t, asUser(userA)+`$BIN run -s -w 1 $M/held true 2>&1 || true`)
+				if !strings.Contains(out, "max-"+limit+", which is 100, is kept for other users") {
+					t.Errorf("lockfs run printed %q, want the reason for the refusal", out)
+				}
+			}
+			if got := fmt.Sprint(runaway.count, take(t, d, userB, thing).count); got != want {
+				t.Errorf("the two users get %s, want %s", got, want)
+			}
+		})
+	}
+}
+
 func TestOpenRefusedByALimitCreatesNoFile(t *testing.T) {
 	t.Parallel()
 	for thing, want := range map[string]string{"descriptors": "", "locks": "new-posix new-read"} {
