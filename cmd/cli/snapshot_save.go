@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -38,16 +39,16 @@ With --data-dir or --config, save contacts the daemon that uses the data directo
 still waiting for its cluster and has no mount yet. If no daemon is using the directory, save reads
 it without modifying it, so you can rescue the data of a stopped host or a dead machine's disk.
 
-A host that cannot reach a quorum does not know which of its latest changes the cluster accepted. In
-that case, save reads the log to the end and tells you so: the snapshot contains everything that the
-host had received, possibly including changes that failed.`,
+On a host that cannot reach a quorum, save fails, because its state may be out of date. To rescue
+that state, pass --data-dir or --config. save then reads the log to the end and tells you so: the
+snapshot contains everything that the host had received, possibly including changes that failed.`,
 		Example: `  lockfs snapshot save /backup/locks.snap
   lockfs snapshot save --data-dir /var/lib/lockfs /backup/locks.snap
   (umask 077; ssh host1 sudo lockfs snapshot save - > locks.snap)`,
 		Args: argumentCount(1, 1, "FILE"),
 		Annotations: exitCodes("0   success", "64  usage error", "65  permission denied, or the data was written by a newer version of lockfs",
 			"66  the data directory cannot be read", "69  no daemon responds", "73  FILE cannot be written",
-			"74  the daemon sent an incomplete snapshot, or the data is corrupt"),
+			"74  this host cannot reach its cluster, the snapshot is incomplete, or the data is corrupt"),
 	}
 	cmd.Flags().SortFlags = false
 	mount := mountFlag(cmd.Flags())
@@ -61,7 +62,8 @@ host had received, possibly including changes that failed.`,
 		}
 
 		var source snapshotSource
-		if finder.hasDirectoryFlag() && *mount == "" { // works even if no daemon is running
+		isRescue := finder.hasDirectoryFlag() && *mount == ""
+		if isRescue { // works even if no daemon is running
 			dir, err := finder.dir()
 			if err != nil {
 				return err
@@ -77,6 +79,14 @@ host had received, possibly including changes that failed.`,
 			}
 		}
 
+		checkIsCurrent := func(info storage.SnapshotInfo) error {
+			if isRescue || info.LogEnd == nil {
+				return nil
+			}
+			return &exit.Error{Op: op, What: "this host cannot reach its cluster, so its state may be out of date",
+				Do: "run the command on another host, or pass --data-dir to rescue what this one has", Code: exit.Lost}
+		}
+
 		var info storage.SnapshotInfo
 		var err error
 		summary := cmd.OutOrStdout()
@@ -84,8 +94,9 @@ host had received, possibly including changes that failed.`,
 			name = "standard output"
 			summary = cmd.ErrOrStderr()
 			info, err = streamSnapshot(cmd.OutOrStdout(), source)
+			err = cmp.Or(err, checkIsCurrent(info))
 		} else {
-			info, err = saveSnapshot(name, source)
+			info, err = saveSnapshot(name, source, checkIsCurrent)
 		}
 		known := (*exit.Error)(nil)
 		switch {
@@ -189,8 +200,8 @@ func streamSnapshot(w io.Writer, write snapshotSource) (storage.SnapshotInfo, er
 }
 
 // saveSnapshot saves a snapshot in the named file. It writes a temporary file in the same
-// directory, reads that file back to verify it, and then renames it into place.
-func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo, err error) {
+// directory, reads that file back to verify it, and renames it into place unless check objects.
+func saveSnapshot(name string, write snapshotSource, check func(storage.SnapshotInfo) error) (info storage.SnapshotInfo, err error) {
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+".*") // mode 0600
 	if e, ok := errors.AsType[*os.PathError](err); ok {
@@ -217,6 +228,9 @@ func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo,
 		return info, err
 	}
 	if info, err = storage.VerifySnapshot(f); err != nil {
+		return info, err
+	}
+	if err := check(info); err != nil {
 		return info, err
 	}
 	return info, atomicfile.Rename(f.Name(), name)

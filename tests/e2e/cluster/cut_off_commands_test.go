@@ -58,6 +58,7 @@ var cutOffRows = []cutOffRow{
 	{line: "watch --once $M/free", code: keepsWaiting, asksCluster: true},
 	{line: "watch --once $M/dir", code: keepsWaiting, asksCluster: true},
 	{line: "watch --once --members $M/web", code: keepsWaiting, asksCluster: true},
+	{line: "snapshot save $T/snapshot", code: 74, says: saysCutOff, asksCluster: true},
 	{line: "value 7", code: 74, asksCluster: true},
 	{line: "run -n --once-per month $M/job true", code: 74},
 	{line: "run --once-per month $M/job true", code: keepsWaiting},
@@ -107,7 +108,6 @@ var cutOffRows = []cutOffRow{
 	{line: "reload --data-dir $DATA", code: 69, isLast: true},
 
 	// A cluster that has lost its majority for good is rebuilt from such a snapshot.
-	{line: "snapshot save $T/snapshot", says: "Without a majority", asksCluster: true},
 	{line: "snapshot save --data-dir $DATA $T/snapshot2", says: "Without a majority", asksCluster: true},
 }
 
