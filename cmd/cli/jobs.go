@@ -73,11 +73,14 @@ still going, or a hold. To retire a job, remove its file.`,
 		if err != nil {
 			return err
 		}
-		if *isReset {
-			return run.ResetJob(m.PathInMount(path))
-		}
 
 		fault := m.DescribeStaleView()
+		switch {
+		case *isReset && fault != "":
+			return &exit.Error{Op: "jobs", Path: m.PathInMount(path), What: fault, Do: "run the command on another host", Code: exit.Lost}
+		case *isReset:
+			return run.ResetJob(m.PathInMount(path))
+		}
 		if fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
 		} else if err := checkJobsVisible(m, path); err != nil {

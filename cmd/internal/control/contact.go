@@ -59,16 +59,23 @@ func (m Mount) DescribeStaleView() string {
 	}
 }
 
-// catchUp waits until the daemon has applied everything that the cluster has committed. The check of
-// a sequencer begins with that, even if its file cannot exist. Unlike fsync(2) of a directory, it
-// needs no permission, and leaves the kernel's caches alone.
 func (m Mount) catchUp() error {
 	fd, err := unix.Open(m.ControlPath("status"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	_, err = ioc.CheckSequencer(fd, "lockfs1:EX:1:/.lockfs")
+	return CatchUp(fd)
+}
+
+// CatchUp waits until the daemon that serves fd has applied everything that the cluster has
+// committed. The check of a sequencer begins with that, even if its file cannot exist. Unlike
+// fsync(2) of a directory, it leaves the kernel's caches alone.
+func CatchUp(fd int) error {
+	_, err := ioc.CheckSequencer(fd, "lockfs1:EX:1:/.lockfs")
+	if errors.Is(err, unix.EACCES) { // the user may not search the root
+		return nil
+	}
 	return err
 }
 

@@ -27,18 +27,31 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 		return err
 	}
 
-	// Asking for the lock's holder can take a round trip, so do that only if the answer matters. Read
-	// the file again afterward, because a run records its end just before it releases the lock.
-	last := file.Status()
-	isUnsettled := !last.StartTime.IsZero() && last.Outcome != job.OK && j.period.Since(last.StartTime, j.calledAt) <= 0
-	if isUnsettled {
-		isLocked := isHeldExclusively(fd)
-		if file, err = j.read(fd); err != nil {
+	if last := file.Status(); !last.StartTime.IsZero() && j.period.Since(last.StartTime, j.calledAt) <= 0 {
+		if file, err = j.readLatest(fd, last); err != nil {
 			return err
 		}
-		file.IsLocked = isLocked
 	}
 	return j.checkMayStart(fd, file, j.now())
+}
+
+// readLatest reads the file of a job that seems to have a run in this period. Such a call may end
+// without taking the lock, so it must not miss a reset that another host has just made.
+func (j *periodicJob) readLatest(fd int, last job.Status) (job.File, error) {
+	_, err := j.options.openWithTimeout(func() (int, error) {
+		return WithSignalsBlocked(func() (int, error) { return 0, control.CatchUp(fd) })
+	})
+	if errors.Is(err, errNoResponse) {
+		return job.File{}, err
+	} else if err != nil {
+		return job.File{}, exit.Of("run", j.path, err)
+	}
+
+	// Ask for the holder before the read, because a run records its end before it releases the lock.
+	isLocked := last.Outcome != job.OK && isHeldExclusively(fd)
+	file, err := j.read(fd)
+	file.IsLocked = isLocked
+	return file, err
 }
 
 // checkMayStart returns an error if the job must not start. The usual reasons are that it has

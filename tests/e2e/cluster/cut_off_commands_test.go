@@ -60,8 +60,8 @@ var cutOffRows = []cutOffRow{
 	{line: "watch --once --members $M/web", code: keepsWaiting, asksCluster: true},
 	{line: "snapshot save $T/snapshot", code: 74, says: saysCutOff, asksCluster: true},
 	{line: "value 7", code: 74, asksCluster: true},
-	{line: "run -n --once-per month $M/job true", code: 74},
-	{line: "run --once-per month $M/job true", code: keepsWaiting},
+	{line: "run -n --once-per month $M/job true", code: 74, asksCluster: true},
+	{line: "run --once-per month $M/job true", code: keepsWaiting, asksCluster: true},
 
 	// These take a lock, or change the state.
 	{line: "run $M/free true", code: keepsWaiting},
@@ -79,6 +79,7 @@ var cutOffRows = []cutOffRow{
 	{line: "hold --release $M/hold", code: 74},
 	{line: "hold --release $M/free", code: 74, asksCluster: true},
 	{line: "commit -n $M/dir a=1", code: 1, says: saysCutOff},
+	{line: "jobs --reset $M/job", code: 74},
 	{line: "register $M/web/second value", code: keepsWaiting},
 	{line: "maintenance $M/web/first repair", code: 74},
 	{line: "maintenance --end $M/web/first", code: 74, asksCluster: true},
