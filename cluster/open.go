@@ -144,6 +144,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 			id.AwaitsCallers = false
 			id.ClaimedBy = ""
 			id.FormerCluster = nil
+			id.ReplacedCluster = nil
 		}
 	})
 	if err != nil {

@@ -34,6 +34,8 @@ type probation struct {
 	address    string // this host's
 	hasSeenOld bool   // hosts of the former cluster were running
 
+	formerCaller atomic.Pointer[wire.ForeignCaller] // see noteCaller
+
 	obstacle atomic.Pointer[string] // what the cluster is waiting for, or nil
 	passed   chan struct{}          // closed when the probation is over
 }
@@ -41,7 +43,9 @@ type probation struct {
 // start ends the probation if there is nothing to wait for, and otherwise starts to wait. The
 // replica must have its state.
 func (p *probation) start(port *wire.Port) {
-	port.OnForeignCaller(wire.Raft, p.stopIfClaimed) // a host dials only its members for Raft
+	if caller := port.LastForeignCaller(); caller != nil { // the port has been open for a moment
+		p.noteCaller(*caller)
+	}
 	switch former := p.Identity().FormerCluster; {
 	case former != nil && !p.isReloaded:
 		p.goroutines.Go(func() { p.awaitFormerCluster(former) })

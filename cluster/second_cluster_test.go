@@ -149,12 +149,13 @@ func TestPlainRestoreCreatesNoSecondCluster(t *testing.T) {
 	})
 }
 
-func TestRestoreAfterADisasterStartsWithoutDelay(t *testing.T) {
+func TestRestoreAfterADisasterWaitsForNoLease(t *testing.T) {
 	simulateGossipers(t, func(t *testing.T, g *gossipers) {
-		a, _, _ := startThreeVoters(g)
+		a, b, _ := startThreeVoters(g)
+		b.openSession()
 		restore(a, a, storage.RestoreOptions{Replaces: true})
 		g.stopAll()
-		must(t, a.start().awaitGrants(time.Second))
+		must(t, a.start().awaitGrants(callerWait+time.Second))
 	})
 }
 

@@ -78,6 +78,7 @@ func (h *Host) DenyKeyedLocks() {
 	h.persistent.setDeniesKeys(true)
 	h.mu.Lock()
 	defer h.unlock()
+	h.holders.NoteOtherCluster()
 	h.session.beginClosing(shutdownReason)
 	h.revokeAllLocks(shutdownReason) // first, because a lost session allows no grace period
 	h.session.lose(shutdownReason)

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"os"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -47,6 +46,9 @@ type Identity struct {
 	// FormerCluster is set from a restore until the snapshot's cluster is found to have stopped. It
 	// is never modified in place.
 	FormerCluster *FormerCluster `json:"former-cluster,omitempty"`
+	// ReplacedCluster takes over from FormerCluster after a restore with --replaces. It has the
+	// addresses at which a host of that cluster may still return, and is never modified in place.
+	ReplacedCluster *FormerCluster `json:"replaced-cluster,omitempty"`
 
 	// Machine and Address are the machine's UUID and the host's address. They are recorded when the
 	// host is admitted to the cluster and at each reload, and are empty if unknown.
@@ -77,18 +79,6 @@ func NewID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return hex.EncodeToString(b[:])
-}
-
-// lineageDigits is the number of digits that a restored cluster's ID shares with the ID of the
-// cluster that it replaces. The new ID starts with the last lineageDigits digits of the old one, so
-// that hosts of the old cluster can recognize its replacement. This needs no change to the
-// protocol, because every version of lockfs sends its cluster ID when it connects.
-const lineageDigits = 16
-
-// Replaces reports whether the first cluster was restored from a snapshot in order to replace the
-// second. Both arguments are cluster IDs.
-func Replaces(successor, cluster string) bool {
-	return len(successor) > lineageDigits && strings.HasSuffix(cluster, successor[:lineageDigits])
 }
 
 // HostName chooses a host's name: the requested name if there is one, then the stored name, then

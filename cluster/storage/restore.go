@@ -27,9 +27,8 @@ const restoredTerm = 1
 // RestoreOptions describe the cluster that Restore creates.
 type RestoreOptions struct {
 	Name string // name of the first host; empty for the machine's hostname
-	// Replaces marks the new cluster as the successor of the snapshot's cluster. A host of the old
-	// cluster then stops permanently if it finds the new cluster running at a former peer's
-	// address.
+	// Replaces marks the new cluster as the successor of the snapshot's cluster, and of all earlier
+	// restores of it. A host of those clusters stops permanently when it meets the new one.
 	Replaces bool
 	// AllowSecondCluster lets the new cluster start while the snapshot's cluster runs, as in a drill.
 	AllowSecondCluster bool
@@ -77,10 +76,10 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 		id.FormerCluster = former
 	}
 	if o.Replaces {
-		if len(info.Cluster) != len(id.Cluster) {
+		if len(info.Cluster) != idDigits {
 			return fmt.Errorf("%w: it does not name the cluster to replace", ErrSnapshot)
 		}
-		id.Cluster = info.Cluster[len(info.Cluster)-lineageDigits:] + id.Cluster[lineageDigits:]
+		id.Cluster = newSuccessorID(info.Cluster, time.Now())
 	}
 
 	if missing {

@@ -22,7 +22,7 @@ type listener struct {
 	once   sync.Once
 	closed chan struct{}
 
-	onForeignCaller atomic.Pointer[func(netip.Addr)] // see Port.OnForeignCaller
+	onForeignCaller atomic.Pointer[func(ForeignCaller)] // see Port.OnForeignCaller
 }
 
 func newListener(p *Port) *listener {
@@ -176,9 +176,10 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 
 	if code := p.checkPreface(pre, self); code != accepted {
 		if code == OtherCluster {
-			p.foreignCaller.Store(&ForeignCaller{IP: ipOf(raw.RemoteAddr()), Time: time.Now()})
+			caller := ForeignCaller{IP: ipOf(raw.RemoteAddr()), Cluster: pre.from.Cluster, Time: time.Now()}
+			p.foreignCaller.Store(&caller)
 			if notify := p.listeners[pre.purpose].onForeignCaller.Load(); notify != nil {
-				(*notify)(ipOf(raw.RemoteAddr()))
+				(*notify)(caller)
 			}
 		}
 		return nil, p.refuse(conn, code, pre, self)
@@ -288,8 +289,9 @@ func (p *Port) logFailure(c net.Conn, err error) {
 // A ForeignCaller is a host of another cluster that has connected with credentials that this host
 // accepts.
 type ForeignCaller struct {
-	IP   netip.Addr
-	Time time.Time
+	IP      netip.Addr
+	Cluster string // its ID
+	Time    time.Time
 }
 
 // LastForeignCaller returns the most recent host from another cluster that tried to connect, or nil
@@ -298,6 +300,6 @@ func (p *Port) LastForeignCaller() *ForeignCaller { return p.foreignCaller.Load(
 
 // OnForeignCaller sets a function to call whenever a host of another cluster tries to connect for
 // the given purpose.
-func (p *Port) OnForeignCaller(purpose Purpose, notify func(caller netip.Addr)) {
+func (p *Port) OnForeignCaller(purpose Purpose, notify func(ForeignCaller)) {
 	p.listeners[purpose].onForeignCaller.Store(&notify)
 }

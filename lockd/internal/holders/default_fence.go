@@ -288,12 +288,24 @@ func (r *Registry) NoteView(v *state.View) {
 	if r.table == nil || r.host.Session() == 0 {
 		return
 	}
+	r.setAlone(v.HostCount() == 1)
+}
+
+// NoteOtherCluster tells the default fence that another cluster may grant this host's locks, so that
+// it spares no holder because the host is alone. The host must not open another session.
+func (r *Registry) NoteOtherCluster() {
+	r.host.AssertHeld()
+	if r.table != nil {
+		r.setAlone(false)
+	}
+}
+
+func (r *Registry) setAlone(isAlone bool) {
 	for _, grant := range r.unindexed {
 		r.stale.add(grant, nil)
 	}
 	r.unindexed = nil
 
-	isAlone := v.HostCount() == 1
 	if isAlone != r.table.IsAlone.Load() {
 		r.table.IsAlone.Store(isAlone)
 	}
