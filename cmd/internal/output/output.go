@@ -61,7 +61,7 @@ func Linef(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, Printable(fmt.Sprintf(format, args...)))
 }
 
-// JSON prints value as one line of JSON, with unprintable characters escaped.
+// JSON prints value as one line of JSON, through a [JSONWriter].
 func JSON(w io.Writer, value any) error {
 	encoder := json.NewEncoder(JSONWriter{w})
 	encoder.SetEscapeHTML(false)
@@ -91,12 +91,13 @@ func JSONList[T any](w io.Writer, list []T) error {
 	return out.Flush()
 }
 
-// JSONWriter escapes the unprintable characters in encoded JSON as \uXXXX, which does not change
-// the decoded value. Each Write must consist of complete, unindented lines.
+// JSONWriter prepares encoded JSON for other programs. It escapes unprintable characters as \uXXXX,
+// which does not change the decoded value, and turns large integers into strings (see
+// quoteLargeIntegers). Each Write must consist of complete, unindented lines.
 type JSONWriter struct{ To io.Writer }
 
 func (w JSONWriter) Write(lines []byte) (int, error) {
-	text := escapeUnprintable(string(lines), func(character string) (escaped string) {
+	text := escapeUnprintable(quoteLargeIntegers(string(lines)), func(character string) (escaped string) {
 		if character == "\n" {
 			return character
 		}

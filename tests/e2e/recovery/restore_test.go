@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -34,4 +35,34 @@ func TestStandaloneHostThatReturnsAfterARestoreRetires(t *testing.T) {
 	sh.MustRun("! wait $before && ! wait $after")
 	restored.MustRunScript(t, "$BIN run $M/a true")
 	old.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/rescued")
+}
+
+// TestJSONTokensAreExactAfterARestore reads tokens with jq, which like JavaScript would round a
+// large number.
+func TestJSONTokensAreExactAfterARestore(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "jq")
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1}).Hosts[0]
+	checkTokens := func(wantType string) {
+		t.Helper()
+		sh := d.Shell(t)
+		token := strings.TrimSpace(sh.MustRun("exec 9<>$M/a && $BIN token 9"))
+		for _, command := range []string{
+			"token 9", `check "$($BIN token 9 --sequencer)"`, "ls $M", "why $M/a", "top --once $M",
+		} {
+			const filter = `first(.. | objects | .token // empty) | "\(type) \(.)"`
+			script := "LOCKFS_MOUNT=$M $BIN " + command + " --json | jq -r '" + filter + "'"
+			if got, want := strings.TrimSpace(sh.MustRun(script)), wantType+" "+token; got != want {
+				t.Errorf("the token of lockfs %s = %q, want %q", command, got, want)
+			}
+		}
+		sh.MustRun("exec 9>&-")
+	}
+	checkTokens("number")
+
+	d.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/backup")
+	d.Kill()
+	d.MustRunScript(t, "rm -r $T/data && $BIN snapshot restore --data-dir $T/data $T/backup")
+	d.Start()
+	checkTokens("string")
 }
