@@ -128,7 +128,7 @@ func TestFilters(t *testing.T) {
 			"/db":  r.h.Subscribe(notice.Filter{Path: "/db"}),
 			"/db/": r.h.Subscribe(notice.Filter{Path: "/db/"}),
 			"/d":   r.h.Subscribe(notice.Filter{Path: "/d"}),
-			"none": r.h.Subscribe(notice.Filter{IsVisible: func([]*state.Node) bool { return false }}),
+			"none": r.h.Subscribe(notice.Filter{IsVisible: func(notice.Kind, uint64, []*state.Node) bool { return false }}),
 		}
 		r.make("/db/x")
 		r.make("/dbx")

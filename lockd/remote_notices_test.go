@@ -397,7 +397,7 @@ func TestMoveIntoHiddenDirectoryLooksLikeRemoval(t *testing.T) {
 		r.make("/secret/")
 		secret := r.make("/secret/")
 		r.make("/a")
-		s := r.h.Subscribe(notice.Filter{IsVisible: func(dirs []*state.Node) bool {
+		s := r.h.Subscribe(notice.Filter{IsVisible: func(_ notice.Kind, _ uint64, dirs []*state.Node) bool {
 			for _, d := range dirs {
 				if d.Ino == secret {
 					return false

@@ -19,7 +19,7 @@ func deadlocksCommand() *cobra.Command {
 		Short: "list recent deadlocks",
 		Long: `deadlocks lists the cluster's recent deadlocks, newest last. Each entry shows the request that was
 refused to break the deadlock, and the full cycle: each process, its request, and what blocked it. A
-deadlock is listed only if you can stat every file involved. A process that deadlocks with itself is
+deadlock is listed only if you may see every file involved. A process that deadlocks with itself is
 listed too, unless the cluster cannot record the deadlock promptly, for example without a quorum.`,
 		Example: `  lockfs deadlocks
   lockfs deadlocks --json /locks`,

@@ -34,7 +34,7 @@ func eventsCommand() *cobra.Command {
 		Long: `events prints a one-line notice for each new event on PATH. For a directory it covers everything
 below it, and without PATH it covers the whole tree and the hosts. It exits after one notice, or
 after COUNT with -n; with -f it keeps running. Notices about locks on other hosts arrive in log
-order, beginning shortly after events starts. Notices for files that you cannot stat are omitted.
+order, beginning shortly after events starts. Directories that you cannot list are omitted.
 If a file is removed or replaced, events continues with the next file of that name. If it is
 renamed, events also follows it to its new name. A directory is followed only to its new name, and
 events fails once it is removed. events creates nothing.

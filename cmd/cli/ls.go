@@ -18,10 +18,10 @@ func lsCommand() *cobra.Command {
 		Use:   "ls [PATH]",
 		Short: "list held locks and waiting requests",
 		Long: `ls lists the held locks and waiting requests at or below PATH (by default, everywhere) on all hosts,
-one per line. For each file, the holders come first, then the requests in queue order. You see only
-files that you can stat, and only root and a process's owner see its command line. If this host is
-partitioned from its cluster, ls says so and exits with 74. It lists the last known locks only while
-the host's lease lasts.
+one per line. For each file, the holders come first, then the requests in queue order. It omits the
+directories that you cannot list. Only root and a process's owner see its command line. If this host
+is partitioned from its cluster, ls says so and exits with 74. It lists the last known locks only
+while the host's lease lasts.
 
 The same locks appear as files in .lockfs/held and .lockfs/waiting, at the root of the mount.
 

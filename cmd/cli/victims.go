@@ -79,6 +79,11 @@ func (r resource) reportTerminations(w io.Writer, expected []control.HostVictims
 	path := "/" + r.path
 	first := slices.MinFunc(expected, func(a, b control.HostVictims) int { return a.Time.Compare(b.Time) })
 	lines, err := r.mount.History("revoke", first.Time, "/") // the holder may know the file by an earlier name
+	if err == nil {
+		var named []string // those that are hidden unless the path is named
+		named, err = r.mount.History("revoke", first.Time, path)
+		lines = append(lines, named...)
+	}
 	if err != nil {
 		output.Linef(w, "lockfs: revoke %s: cannot tell who was terminated; see lockfs events --since", path)
 	}

@@ -154,7 +154,7 @@ func findBlockers(about resource) (r lockReport, err error) {
 	}
 	r.Waiting = about.ownLocks(r.Waiting)
 	allWaiting, err := m.Waiting("")
-	if err != nil {
+	if err != nil && !errors.Is(err, os.ErrPermission) { // the user need not be able to list the root
 		return r, err
 	}
 	r.waits = newWaitIndex(allWaiting)

@@ -35,7 +35,7 @@ import (
 // Watch ends with an error if the daemon restarts. To follow a value through restarts, use
 // [Locks.Watch].
 //
-// In the posix view, Watch needs a mount of the whole tree.
+// Watch needs read permission on path. In the posix view, it also needs a mount of the whole tree.
 func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	s, err := openEvents(path)
 	forget := func() bool { return true }
@@ -125,15 +125,38 @@ func eventsFile(path string) (name string, only *subtree, err error) {
 		return alias, nil, nil
 	}
 
+	if err != nil {
+		return "", nil, err
+	}
+
 	only = &subtree{path: tree.Path}
+	named := tree.ControlPath("held", tree.Path, ".lock", "events")
 	if !info.IsDir() {
 		only.path = filepath.Join(tree.Path, filepath.Base(path))
+		named = tree.ControlPath("held", only.path, "events")
 	}
-	return tree.ControlPath("events"), only, err
+	if isBelowUnlistable(tree.Point, only.path) && isEventsFile(named) {
+		return named, nil, nil
+	}
+	return tree.ControlPath("events"), only, nil
 }
 
-// isEventsFile reports whether name, which ends in @events, opens a stream of events. The result is
-// false in the posix view, which treats such a name as an ordinary file name.
+// isBelowUnlistable reports whether .lockfs/events hides a path in the tree from the caller. It
+// opens the directories, because access(2) does not know whether the mount squashes the caller.
+func isBelowUnlistable(mountPoint, treePath string) bool {
+	for dir := treePath; dir != "/"; {
+		dir = filepath.Dir(dir)
+		fd, err := unix.Open(filepath.Join(mountPoint, dir), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return errors.Is(err, unix.EACCES)
+		}
+		unix.Close(fd)
+	}
+	return false
+}
+
+// isEventsFile reports whether name opens a stream of events. The result is false for NAME@events
+// in the posix view, which treats that as an ordinary file name.
 func isEventsFile(name string) bool {
 	fd, err := lockfile.OpenExisting(name, unix.O_NONBLOCK)
 	if err != nil {

@@ -18,7 +18,7 @@ type JobList struct {
 
 // Jobs reads .lockfs/jobs and returns the jobs at or below a tree path.
 func (m Mount) Jobs(op, path string) (list JobList, err error) {
-	text, err := os.ReadFile(m.ControlPath("jobs"))
+	text, err := m.readReport("jobs", path)
 	if errors.Is(err, os.ErrNotExist) {
 		return list, exit.DaemonTooOld(op, m.Point)
 	} else if err != nil {

@@ -47,7 +47,7 @@ type ServiceMemberJSON struct {
 
 // Services reads .lockfs/services and returns the services at or below a tree path.
 func (m Mount) Services(op, path string) (list ServiceList, err error) {
-	text, err := os.ReadFile(m.ControlPath("services"))
+	text, err := m.readReport("services", path)
 	if errors.Is(err, os.ErrNotExist) {
 		return list, exit.DaemonTooOld(op, m.Point)
 	} else if err != nil {

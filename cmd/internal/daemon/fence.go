@@ -100,7 +100,7 @@ func (d *daemon) reportLastReset() {
 	if r == nil {
 		return
 	}
-	d.lastReset = r.String()
+	d.lastReset = fs.StatusField{Key: "last-reset", Value: r.String(), PublicValue: r.Time.UTC().Format(time.RFC3339)}
 	if isNew {
 		d.log.Error("this machine went down while its watchdog was armed for a fenced lock", "why", r.Reason, "path", r.Path, "pid", r.PID,
 			"comm", r.Comm, "recorded", timeText(r.Time), "device", r.Device, "driver_reports_reset", watchdog.HasReset(r.Device))
@@ -112,7 +112,7 @@ func (d *daemon) fenceFields() []fs.StatusField {
 	s := d.fence.Status()
 	facts := []fs.StatusField{
 		{Key: "fence", Value: s.Capability}, {Key: "fence-holders", Value: strconv.Itoa(s.Holders)},
-		{Key: "fence-kills", Value: strconv.FormatUint(s.Kills, 10)}, {Key: "last-reset", Value: d.lastReset},
+		{Key: "fence-kills", Value: strconv.FormatUint(s.Kills, 10)}, d.lastReset,
 	}
 	facts = append(facts, d.defaultFenceFields()...)
 

@@ -29,9 +29,9 @@ hosts, and refreshes every second. On a terminal, you can use these keys:
 
 With -n or --once, or if standard output is not a terminal, top prints a table every second; with
 --json, it prints one object per line. WAITERS is the number of requests queued behind a lock or
-request. BLOCKED-BY is the first process blocking a request, and +N means N more. You see only files
-that you can stat, and only root and a process's owner see its command line. top refreshes less
-often if reading the locks is slow.`,
+request. BLOCKED-BY is the first process blocking a request, and +N means N more. top omits the
+directories that you cannot list, and only root and a process's owner see its command line. It
+refreshes less often if reading the locks is slow.`,
 		Example: `  lockfs top
   lockfs top --sort waiters --filter nightly /locks/db
   lockfs top --once --json | jq '.locks[] | select(.state == "waiting")'`,

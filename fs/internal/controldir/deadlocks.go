@@ -16,7 +16,7 @@ import (
 // Each one starts with a `deadlock` line that names the victim, followed by one line per waiter in
 // the cycle, starting with the victim. A waiter's line says what blocks it and which process owns
 // that blocker; the next line describes that process. Readers see only deadlocks in which they
-// could stat(2) every resource.
+// may see every resource.
 type deadlocksFile struct{ publicFile }
 
 // causeNames maps each cause to its value in the `held-up-by` field.
@@ -27,7 +27,7 @@ func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sys
 	v := f.host.View()
 	reader := f.options.Permissions.VisibilityOf(c)
 	for _, cycle := range v.Deadlocks() {
-		if !reader.CanStatAll(cycle) {
+		if !reader.CanSeeDeadlock(cycle) {
 			continue
 		}
 		victim := cycle.Members[0]

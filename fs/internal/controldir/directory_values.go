@@ -31,7 +31,7 @@ func (f *FS) DirectoryValues(c *lockd.Call, ino uint64, user permission.User, is
 		return nil, state.NotFound
 	case !dir.Dir:
 		return nil, state.NotDir
-	case !user.MaySearch(dir) || !user.OnNode(dir).Includes(permission.Read):
+	case !user.MayList(dir):
 		return nil, syscall.EACCES
 	}
 	list, err := listValues(search.View, ino, user)

@@ -16,6 +16,7 @@
 //	status, digest, metrics, events      status.go
 //	deadlocks, history, snapshot         deadlocks.go, history.go, snapshot.go
 //	jobs, services                       jobs.go, services.go
+//	events, jobs and services of a path  named_file.go
 //	hosts/, tree/                        hosts.go, tree.go
 //	name@nl,status                       resource_status.go
 //	dir/.lock@nl,values                  directory_values.go

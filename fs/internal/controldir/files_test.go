@@ -28,7 +28,7 @@ func TestHostFiles(t *testing.T) {
 	r.lookupIn(r.plain, r.lookup(r.plain, ""), "hosts", fuse.ENOENT)
 
 	hosts := []HostStatus{
-		{Name: "alpha", Facts: []StatusField{{"role", "leader"}, {"address", "10.0.0.1:7420"}, {"left", ""}}},
+		{Name: "alpha", Facts: []StatusField{{Key: "role", Value: "leader"}, {Key: "address", Value: "10.0.0.1:7420"}, {Key: "left"}}},
 		{Name: "a/b\n"}, {Name: "a/b\n"}, {Name: ""}, {Name: ".."},
 	}
 	f := r.newMount(Options{Hosts: func() []HostStatus { return hosts }})

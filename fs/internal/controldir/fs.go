@@ -238,6 +238,8 @@ func (f *FS) Resource(id uint64) (ino uint64, ok bool) {
 		return node.ino, true
 	case lockInfoFile:
 		return node.dir.ino, true
+	case namedFile:
+		return node.dir.ino, true
 	case treeDir:
 		return node.ino, true
 	}

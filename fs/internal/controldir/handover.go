@@ -78,6 +78,9 @@ func (f *FS) exportNode(n controlNode) (x NodeHandover) {
 	case lockInfoFile:
 		setLocks(n.dir)
 		x.File = n.name
+	case namedFile:
+		setLocks(n.dir)
+		x.File = n.name
 	case hostFile:
 		x.Entry, x.File = hostsName, n.name
 	case treeDir:
@@ -102,7 +105,7 @@ func (f *FS) nodeFromHandover(x NodeHandover) controlNode {
 	case x.Entry == treeName:
 		return treeDir{x.Ino}
 	case x.Ino != 0 && x.File != "":
-		return lockInfoFile{dir: dir, name: x.File}
+		return dir.fileNamed(x.File)
 	case x.Ino != 0:
 		return dir
 	case x.Entry == hostsName && x.File != "":

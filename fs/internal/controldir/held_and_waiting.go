@@ -60,8 +60,8 @@ func (d locksDir) isCrowded(f *FS) bool {
 	return f.host.IsCrowded(d.ino) || (file != nil && f.host.IsCrowded(file.Ino))
 }
 
-// attr gives d the read and search permissions of the directory that it mirrors, so that users see
-// only resources that they could stat(2) in the tree.
+// attr gives d the read and search permissions of the directory that it mirrors, so that the kernel
+// applies the rule of permission.Visibility.
 func (d locksDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -89,7 +89,7 @@ func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
 		return locksDir{ino: hidden.Ino, showsWaiters: d.showsWaiters}, true
 	}
 	if !n.Dir || d.isDirLock {
-		return lockInfoFile{dir: d, name: name}, true // attr checks whether the lock exists
+		return d.fileNamed(name), true
 	}
 	if name == state.LockName {
 		return locksDir{ino: d.ino, showsWaiters: d.showsWaiters, isDirLock: true}, true
@@ -102,6 +102,14 @@ func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
 		return nil, false
 	}
 	return locksDir{ino: child.Ino, showsWaiters: d.showsWaiters}, true
+}
+
+// fileNamed returns a file in a directory that lists one resource's locks.
+func (d locksDir) fileNamed(name string) controlNode {
+	if treeReports[name] != nil && !d.showsWaiters {
+		return namedFile{dir: d, name: name}
+	}
+	return lockInfoFile{dir: d, name: name} // attr checks whether the lock exists
 }
 
 // askForHolders prepares a listing of one resource's locks, so that it includes those that other

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -33,8 +32,8 @@ import (
 //
 // The response is `ok` followed by the notices of all hosts, merged in timestamp order. Each
 // timestamp comes from the clock of the host that recorded the notice. If part of the history is
-// missing, a line starting with # says why. Users see only resources that they could currently
-// stat(2).
+// missing, a line starting with # says why. Today's permissions decide which lines a user
+// sees, and the query's path counts as named; see permission.Visibility.
 type historyFile struct{}
 
 func (historyFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
@@ -86,7 +85,7 @@ func (f *FS) queryHistory(line string, reader permission.Visibility) (string, er
 	slices.SortStableFunc(lines, bytes.Compare) // each line starts with its timestamp
 	var text strings.Builder
 	for _, line := range lines {
-		if line, parent := history.CutParent(line); canSeeNotice(reader, line, parent) {
+		if line, parent := history.CutParent(line); canSeeLine(reader, asked, line, parent) {
 			text.Write(line)
 		}
 	}
@@ -110,12 +109,9 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	return ""
 }
 
-// canSeeNotice reports whether a user may see a history line. The parent argument is the inode of
-// the directory that contained the resource when the event happened. That directory must still be
-// at the same path, and the user must have search permission on it and all its ancestors. If the
-// directory has been deleted, its permissions are unknown, so the line is hidden even if a newer
-// directory has the same name.
-func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
+// canSeeLine reports whether a user who has asked about the path named may see a history line. For
+// parent, see history.CutParent.
+func canSeeLine(v permission.Visibility, named string, line []byte, parent uint64) bool {
 	if v.User.UID == 0 {
 		return true
 	}
@@ -126,7 +122,5 @@ func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
 	}
 	word, _, _ = strings.Cut(strings.TrimSpace(word), " ")
 	resource, ok := mountinfo.UnescapeStrictly(word)
-	dir, _ := v.Resolve(path.Dir(resource))
-	isSameDir := dir != nil && dir.Ino == cmp.Or(parent, state.Root)
-	return ok && isSameDir && v.User.MaySearch(dir)
+	return ok && v.CanSeeHistory(named, permission.PastLock{Path: resource, Parent: cmp.Or(parent, state.Root)})
 }

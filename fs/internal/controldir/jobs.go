@@ -13,7 +13,7 @@ import (
 )
 
 // jobsFile is .lockfs/jobs. It has a `job` line for each scheduled job, provided that the caller
-// has permission to read the job's file. Each file owner gets at most maxJobsText bytes of these
+// may see and read the job's file. Each file owner gets at most maxJobsText bytes of these
 // lines. If an owner has more jobs than fit, an `omitted` line says so. Any other job that
 // needs attention gets a `hidden` line.
 type jobsFile struct{ publicFile }
@@ -22,7 +22,11 @@ type jobsFile struct{ publicFile }
 // no user can crowd out the others. It is enough for about 20,000 jobs.
 const maxJobsText = 4 << 20
 
-func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+func (r jobsFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
+	return r.openFor(f, c, 0, flags)
+}
+
+func (jobsFile) openFor(f *FS, c *lockd.Call, named uint64, _ uint32) (virtualfile.File, syscall.Errno) {
 	leave, errno := f.options.Shared.listingTurns.Enter(c)
 	if errno != 0 {
 		return nil, errno
@@ -32,7 +36,7 @@ func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.
 	var text []byte
 	v := f.host.View()
 	now := time.Now()
-	reader := f.options.Permissions.VisibilityOf(c)
+	reader := f.options.Permissions.VisibilityOf(c).Naming(named)
 	bytesByOwner := map[uint32]int{}
 	for n := range v.JobFiles() {
 		if bytesByOwner[n.UID] > maxJobsText || !reader.CanRead(n) {
@@ -75,17 +79,8 @@ func hiddenJobLines(v *state.View, reader permission.Visibility, now time.Time) 
 // hiddenLine stands for a problem in a directory. It names only the closest directory that the
 // reader can see, so that a check of one directory can ignore the problems of others.
 func hiddenLine(v *state.View, reader permission.Visibility, ino uint64) keyValueWords {
-	visible := ino
-	for dir := v.Node(ino); dir != nil; dir = v.Node(dir.Parent) {
-		if !reader.User.MaySearch(dir) {
-			visible = dir.Ino
-		}
-		if dir.Ino == state.Root {
-			break
-		}
-	}
 	line := keyValueWords("hidden")
-	line.add("directory", v.Path(visible))
+	line.add("directory", v.Path(reader.ClosestVisibleDir(ino)))
 	return line
 }
 

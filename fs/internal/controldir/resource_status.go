@@ -105,7 +105,7 @@ func (s *statusText) addResource(n *state.Node, holders []*lockd.LockInfo, waite
 
 // addLocksBelow lists the locks in the directories that the user may list.
 func (s *statusText) addLocksBelow(dir *state.Node, locked lockedNodes, user permission.User) {
-	if locked[dir.Ino]&lockedBelow == 0 || !user.MaySearch(dir) || !user.OnNode(dir).Includes(permission.Read) {
+	if locked[dir.Ino]&lockedBelow == 0 || !user.MayList(dir) {
 		return
 	}
 	for _, child := range s.view.Entries(dir.Ino, "") {

@@ -22,7 +22,11 @@ type servicesFile struct{ publicFile }
 // user can crowd out the others. It is enough for about 30,000 members.
 const maxServicesText = 4 << 20
 
-func (servicesFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+func (r servicesFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
+	return r.openFor(f, c, 0, flags)
+}
+
+func (servicesFile) openFor(f *FS, c *lockd.Call, named uint64, _ uint32) (virtualfile.File, syscall.Errno) {
 	leave, errno := f.options.Shared.listingTurns.Enter(c)
 	if errno != 0 {
 		return nil, errno
@@ -30,7 +34,8 @@ func (servicesFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sysc
 	defer leave()
 
 	services, v := f.host.Services(c)
-	t := servicesText{view: v, reader: f.options.Permissions.VisibilityOf(c), bytesByOwner: map[uint32]int{}, omitted: map[uint32]bool{}}
+	reader := f.options.Permissions.VisibilityOf(c).Naming(named)
+	t := servicesText{view: v, reader: reader, bytesByOwner: map[uint32]int{}, omitted: map[uint32]bool{}}
 	for _, s := range services {
 		t.addService(s)
 	}
@@ -58,7 +63,7 @@ func (t *servicesText) addService(s lockd.Service) {
 		t.omitted[owner] = true
 		return
 	}
-	if !t.reader.User.MaySearch(s.Dir) || !t.reader.CanRead(s.Dir) {
+	if !t.reader.CanRead(s.Dir) {
 		if s.State == lockd.ServiceDown {
 			t.addLine(owner, hiddenLine(t.view, t.reader, s.Dir.Ino))
 		}

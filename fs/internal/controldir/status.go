@@ -16,7 +16,12 @@ import (
 )
 
 // StatusField is one key=value line in .lockfs/status. Fields with an empty value are omitted.
-type StatusField struct{ Key, Value string }
+type StatusField struct {
+	Key, Value string
+	// PublicValue, if not empty, replaces Value for users other than root and the daemon's own. A
+	// Value that names a file or a holder needs one.
+	PublicValue string
+}
 
 // statusFile is .lockfs/status, which describes this host in key=value lines.
 type statusFile struct{ publicFile }
@@ -64,6 +69,9 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 
 	if f.options.StatusFields != nil {
 		for _, fact := range f.options.StatusFields() {
+			if fact.PublicValue != "" && checkDaemonUser(c) != 0 {
+				fact.Value = fact.PublicValue
+			}
 			t.add(fact.Key, fact.Value)
 		}
 	}
@@ -112,8 +120,12 @@ func (metricsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sysca
 // eventsFile is .lockfs/events, which streams the notices for the whole tree.
 type eventsFile struct{ publicFile }
 
-func (eventsFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
-	return f.notices.Subscribe(c, 0, flags), 0
+func (r eventsFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
+	return r.openFor(f, c, 0, flags)
+}
+
+func (eventsFile) openFor(f *FS, c *lockd.Call, named uint64, flags uint32) (virtualfile.File, syscall.Errno) {
+	return f.notices.Subscribe(c, named, flags), 0
 }
 
 // digest returns a view's hash in hexadecimal. Computing it takes time proportional to the size of

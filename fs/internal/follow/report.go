@@ -133,7 +133,7 @@ func checkAccess(dir *state.Node, reader permission.User) syscall.Errno {
 		return syscall.ENOENT
 	case !dir.Dir:
 		return syscall.ENOTDIR
-	case !reader.MaySearch(dir) || !reader.OnNode(dir).Includes(permission.Read):
+	case !reader.MayList(dir):
 		return syscall.EACCES
 	}
 	return 0

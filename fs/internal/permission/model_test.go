@@ -77,10 +77,10 @@ func TestEveryFileModeAgreesWithTheModel(t *testing.T) {
 			expect("OnNode", visibility.User.OnNode(file), setOf(letters))
 			expect("MayMakeFilesIn", checker.MayMakeFilesIn(call, dir), strings.Contains(letters, "w"))
 			expect("MaySearch", checker.MaySearch(call, dir), strings.Contains(letters, "x"))
-			expect("CanSearchAll", visibility.CanSearchAll([]*state.Node{{Perm: 0o777}, dir}), strings.Contains(letters, "x"))
-			expect("CanSearchAll without a name", visibility.CanSearchAll(nil), user.class == "root")
-			isPublic := strings.Count(fs.FileMode(perm).String(), "x") == 3
-			expect("public CanSearchAll", checker.PublicVisibility().CanSearchAll([]*state.Node{dir}), isPublic)
+			expect("MayList", visibility.User.MayList(dir), hasLetters(letters, "rx"))
+			mode := fs.FileMode(perm).String()
+			isPublic := strings.Count(mode, "r") == 3 && strings.Count(mode, "x") == 3
+			expect("public MayList", checker.PublicVisibility().User.MayList(dir), isPublic)
 		}
 	}
 }

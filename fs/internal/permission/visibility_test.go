@@ -7,13 +7,16 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
-func deadlockOf(waitsFor, blockedAt uint64) *state.DeadlockRecord {
-	report := func(ino uint64) *state.Report { return &state.Report{ReportKey: state.ReportKey{Ino: ino}} }
+func deadlockOf(uid uint32, waitsFor, blockedAt uint64) *state.DeadlockRecord {
+	report := func(ino uint64) *state.Report {
+		return &state.Report{ReportKey: state.ReportKey{Ino: ino}, ReportDetails: &state.ReportDetails{Process: state.Process{UID: uid}}}
+	}
 	return &state.DeadlockRecord{Members: []state.DeadlockMember{{Wait: report(waitsFor), Blocker: report(blockedAt)}}}
 }
 
@@ -49,8 +52,21 @@ func TestVisibilityAgreesWithTheModel(t *testing.T) {
 			expect("CanStat", v.CanStat(ino), isVisible)
 			expect("CanStat of a removed file", v.CanStat(removed), user.class == "root")
 			expect("CanRead", v.CanRead(file), isReadable)
-			expect("CanStatAll of a wait", v.CanStatAll(deadlockOf(ino, state.Root)), isVisible)
-			expect("CanStatAll of a blocker", v.CanStatAll(deadlockOf(state.Root, ino)), isVisible)
+			expect("CanSeeLocks", v.CanSeeLocks(ino), isReadable)
+			expect("CanSeeLocks of a named file", v.Naming(ino).CanSeeLocks(ino), isVisible)
+			expect("CanSeeLocks in a named directory", v.Naming(file.Parent).CanSeeLocks(ino), isVisible)
+			expect("CanSeeLocks below the named top", v.Naming(top).CanSeeLocks(ino), isReadable)
+			expect("CanSeeLocks of a directory", v.CanSeeLocks(top), isReadable)
+			expect("CanSeeLocks of a named directory", v.Naming(top).CanSeeLocks(top), isVisible)
+			inRoot := []*state.Node{host.View().Node(state.Root)}
+			expect("CanSeeNotice of a directory's lock", v.CanSeeNotice(notice.Granted, top, inRoot), isReadable)
+			expect("CanSeeNotice of a directory's name", v.CanSeeNotice(notice.Created, top, inRoot), true)
+			gone := PastLock{Path: fmt.Sprintf("/%d/gone", perm), Parent: top}
+			expect("CanSeeHistory", v.CanSeeHistory("", gone), isReadable)
+			expect("CanSeeHistory of a named file", v.CanSeeHistory(gone.Path, gone), isVisible)
+			expect("CanSeeDeadlock of a wait", v.CanSeeDeadlock(deadlockOf(0, ino, state.Root)), isReadable)
+			expect("CanSeeDeadlock of a blocker", v.CanSeeDeadlock(deadlockOf(0, state.Root, ino)), isReadable)
+			expect("CanSeeDeadlock of one's own", v.CanSeeDeadlock(deadlockOf(user.uid, ino, ino)), isVisible)
 			found, _ := v.Resolve(fmt.Sprintf("/%d/open/file", perm))
 			expect("Resolve", found != nil, isVisible)
 			_, isHidden := v.Resolve(fmt.Sprintf("/%d/missing/file", perm))
