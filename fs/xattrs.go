@@ -165,8 +165,9 @@ func replyXattr(dest, value []byte) (uint32, fuse.Status) {
 }
 
 // list lists the extended attributes that programs have set. Computed ones are omitted, and so
-// are the daemon's records of former slots, of a restore and of a scratch file, for which a copy has
-// no use. It also omits a job's output that the caller may not read, so that a copy does not fail.
+// are the daemon's records of former slots, a restore, a scratch file and a maintenance, for which a
+// copy has no use. It also omits a job's output that the caller may not read, so that a copy does
+// not fail.
 func (xa *xattrs) list(h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	if isStandIn(h.NodeId) {
 		return 0, xa.freshness.refuseStandIn(h)
@@ -183,7 +184,8 @@ func (xa *xattrs) list(h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	}
 	var list []byte
 	for _, x := range n.Xattrs {
-		isDaemonsRecord := x.Name == controldir.FormerSlotsXattr || x.Name == state.XattrRestored || x.Name == scratch.Xattr
+		isDaemonsRecord := x.Name == controldir.FormerSlotsXattr || x.Name == state.XattrRestored || x.Name == scratch.Xattr ||
+			x.Name == lockd.MaintenanceStartXattr
 		if !isDaemonsRecord && !controldir.IsHiddenOutput(n, x.Name, h.Uid) {
 			list = append(append(list, x.Name...), 0)
 		}
@@ -283,6 +285,9 @@ func (xa *xattrs) change(h *fuse.InHeader, name string, command func(ino uint64)
 		}
 		if name == state.XattrSlots {
 			return xa.changeSlotCount(c, n.Ino, command(n.Ino))
+		}
+		if name == state.XattrMaintenance {
+			return xa.changeMaintenance(c, n.Ino, command(n.Ino))
 		}
 		_, err := xa.host.Execute(c, command(n.Ino))
 		return err

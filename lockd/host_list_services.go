@@ -39,6 +39,10 @@ var (
 // IsListed reports whether followers get a member that is in this state.
 func (s MemberState) IsListed() bool { return s == MemberUp || s == MemberAway }
 
+// MaintenanceStartXattr records when a file got state.XattrMaintenance, in RFC 3339 format. The file's
+// own times cannot tell, because they change when its replica registers again.
+const MaintenanceStartXattr = "user.lockfs-maintenance-start"
+
 // maxServiceEntries limits how many directory entries of one owner's services are examined, so that
 // no user can crowd out the others.
 const maxServiceEntries = 100_000
@@ -52,13 +56,16 @@ type Service struct {
 }
 
 // A ServiceMember is a registered member, a holder that counts as one (see Member), or a name in
-// maintenance. If that name has no registered member, only Name, File, State and Reason are set.
+// maintenance. If that name has no registered member, only Name, File, State and the fields
+// for the maintenance are set.
 type ServiceMember struct {
 	Name   string
 	File   *state.Node
 	State  MemberState
 	Health MemberState // in maintenance, the state that it would have otherwise
 	Reason string      // for the maintenance
+	// MaintenanceStart is when its maintenance began. It is zero if that is unknown.
+	MaintenanceStart time.Time
 
 	Value []byte
 	Host  string
@@ -137,6 +144,8 @@ func describeMember(name string, n *state.Node) ServiceMember {
 		member.Health = member.State
 		member.State = MemberMaintenance
 		member.Reason = string(reason)
+		start, _ := n.Xattr(MaintenanceStartXattr)
+		member.MaintenanceStart, _ = time.Parse(time.RFC3339Nano, string(start))
 	}
 	return member
 }

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"sync"
 
+	"github.com/lockfs/lockfs/lockd/internal/holderquery"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -24,16 +25,70 @@ type StateLock struct {
 	IsWait  bool
 	Range   *ByteRange            // nil: a lock on the whole resource
 	Orphan  *state.PersistentLock // nil: not an orphan lock
+	Report  *state.Report         // nil for an orphan lock or a held range, and for an unreported wait
+
+	rangeWait *state.RangeWait // set for a waiting byte-range request
 }
 
 // ReportedLock returns the lock or request that a report describes.
 func ReportedLock(v *state.View, r *state.Report) StateLock {
 	party := notice.ProcessIdentity{Host: v.HostOf(r.Session), PID: cmp.Or(r.Tgid, r.PID), Unseen: pseudoPIDOfReport(r), Comm: r.Comm}
-	l := StateLock{Party: party, Session: r.Session, Ino: r.Ino, Mode: r.Mode, Since: r.Since, IsWait: r.IsWait()}
+	l := StateLock{Party: party, Session: r.Session, Ino: r.Ino, Mode: r.Mode, Since: r.Since, IsWait: r.IsWait(), Report: r}
 	if w, ok := findRangeWait(v, r); ok {
 		l.Mode, l.Range = rangeMode(w.Range), &ByteRange{Start: w.Start, End: w.End}
+		l.rangeWait = &w
 	}
 	return l
+}
+
+// AllReportedLocks yields the locks and requests that hosts have reported, ordered by resource. It
+// omits requests for byte ranges, and locks that are known to be released.
+func AllReportedLocks(v *state.View) iter.Seq[StateLock] {
+	return func(yield func(StateLock) bool) {
+		for r := range v.AllReports() {
+			isCurrent := r.Kind != state.ReportRange && !holderquery.IsReleased(v, r)
+			if isCurrent && !yield(ReportedLock(v, r)) {
+				return
+			}
+		}
+	}
+}
+
+// AllRangeLocks yields the byte-range locks of each file, followed by its requests in queue order.
+func AllRangeLocks(v *state.View) iter.Seq[StateLock] {
+	return func(yield func(StateLock) bool) {
+		for ino := range v.RangeFiles() {
+			for r := range v.Ranges(ino) {
+				if !yield(rangeLock(v, ino, r)) {
+					return
+				}
+			}
+			reports := sync.OnceValue(func() map[rangeWaitKey]*state.Report { return rangeReports(v, ino) })
+			for w := range v.RangeWaits(ino) {
+				l := rangeLock(v, ino, w.Range)
+				l.IsWait = true
+				l.Report = reports()[rangeWaitKey{w.Session, w.ID}]
+				l.rangeWait = &w
+				if !yield(l) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func rangeLock(v *state.View, ino uint64, r state.Range) StateLock {
+	party := notice.ProcessIdentity{Host: v.HostOf(r.Session), PID: r.PID, Unseen: pseudoPIDOfRange(r), Comm: r.Comm}
+	return StateLock{Party: party, Session: r.Session, Ino: ino, Mode: rangeMode(r), Since: r.Since, Range: &ByteRange{Start: r.Start, End: r.End}}
+}
+
+// Blockers is like BlockersOf, but also works for a byte-range request without a report. l must be
+// a request.
+func (l StateLock) Blockers(v *state.View) iter.Seq[StateLock] {
+	if l.rangeWait != nil {
+		return conflictingRanges(v, l.Ino, *l.rangeWait)
+	}
+	return BlockersOf(v, l.Report)
 }
 
 // OrphanLock converts the record of an orphan lock to a StateLock.
@@ -195,9 +250,9 @@ func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) iter.Seq[St
 			if isOwn || isCompatible {
 				return true
 			}
-			party := notice.ProcessIdentity{Host: v.HostOf(r.Session), PID: r.PID, Unseen: pseudoPIDOfRange(r), Comm: r.Comm}
-			return yield(StateLock{Party: party, Session: r.Session, Ino: ino, Mode: rangeMode(r), Since: r.Since, IsWait: isWait,
-				Range: &ByteRange{Start: r.Start, End: r.End}})
+			l := rangeLock(v, ino, r)
+			l.IsWait = isWait
+			return yield(l)
 		}
 		for r := range v.Ranges(ino) {
 			if !visit(r, false) {

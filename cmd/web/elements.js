@@ -6,23 +6,34 @@
 function build(part) {
 	if (!Array.isArray(part)) return part;
 	const [tag, properties, ...parts] = part;
-	const element = Object.assign(document.createElement(tag), properties);
+	const element = Object.assign(document.createElement(tag), properties, { source: JSON.stringify(part), outline: outlineOf(part) });
 	element.append(...parts.filter(Boolean).map(build));
 	return element;
 }
 
-// fill replaces an element's children with parts. An unchanged child keeps its DOM element, and so
-// its keyboard focus, selection and tooltip.
+// outlineOf describes a part without its contents, if those are all elements. An element can be
+// updated to any part with the same outline.
+function outlineOf([tag, properties, ...parts]) {
+	return parts.filter(Boolean).every(Array.isArray) ? JSON.stringify([tag, properties]) : null;
+}
+
+// fill replaces an element's children with parts. Whatever is unchanged keeps its DOM element, and so
+// its keyboard focus, selection and tooltip. That includes a cell whose row has changed.
 export function fill(parent, parts) {
-	const old = new Map(Array.from(parent.children, (child) => [child.source, child]));
-	const shown = parts.map((part) => {
-		const source = JSON.stringify(part);
-		const child = old.get(source) ?? Object.assign(build(part), { source });
-		old.delete(source);
-		return child;
+	const old = Array.from(parent.children), unused = new Set(old);
+	const bySource = new Map(old.map((child) => [child.source, child]));
+	const take = (child) => (unused.delete(child) ? child : null);
+	const sources = parts.map((part) => JSON.stringify(part));
+	const inPlace = sources.map((source, i) => (old[i]?.source === source ? take(old[i]) : null));
+	const unchanged = sources.map((source, i) => inPlace[i] ?? take(bySource.get(source)));
+	const shown = parts.map((part, i) => {
+		if (unchanged[i]) return unchanged[i];
+		const similar = old[i]?.outline && old[i].outline === outlineOf(part) && take(old[i]);
+		if (!similar) return build(part);
+		fill(similar, part.slice(2).filter(Boolean));
+		return Object.assign(similar, { source: sources[i] });
 	});
-	const keep = new Set(shown);
-	for (const child of Array.from(parent.children)) if (!keep.has(child)) child.remove();
+	for (const child of unused) child.remove();
 	shown.forEach((child, i) => { if (parent.children[i] !== child) parent.insertBefore(child, parent.children[i] ?? null); });
 }
 
@@ -33,7 +44,7 @@ export function fillTable(table, rows) {
 	headings.forEach((heading, i) => { heading.hidden = !rows.some((row) => row.cells[i]); });
 	fill(table.tBodies[0], rows.map(({ cells, bad }) => ["tr", { className: bad ? "bad" : "" },
 		...headings.map(({ className, hidden }, i) => ["td", { className, hidden }, cells[i]])]));
-	for (const row of table.tBodies[0].rows) headings.forEach((heading, i) => { row.cells[i].dataset.label ??= heading.textContent; });
+	for (const row of table.tBodies[0].rows) headings.forEach((heading, i) => { row.cells[i].dataset.label = heading.textContent; });
 	table.hidden = rows.length === 0;
 }
 

@@ -120,6 +120,12 @@ func (h *Health) addServices(c ServiceCounts) {
 	if c.HiddenDown > 0 {
 		h.Fail(h.group(c.HiddenDown, "hidden service has", "hidden services have") + " no listed member. Run lockfs services as root.")
 	}
+	for _, s := range c.firstDegraded {
+		h.Warn(fmt.Sprintf("Service %s has %s, and %d of %d listed.", s.Text, countOf(s.Failing, "unhealthy member", "unhealthy members"), s.Listed, s.Members))
+	}
+	if rest := c.Degraded - len(c.firstDegraded); rest > 0 {
+		h.Warn(h.group(rest, "service that is not named here has", "services that are not named here have") + " unhealthy members. Run lockfs services as root.")
+	}
 	if c.More {
 		h.Warn("Some services have too many files to be checked. Run lockfs services.")
 	}

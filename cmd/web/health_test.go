@@ -34,6 +34,10 @@ func TestSummary(t *testing.T) {
 			Page{ServiceCounts: ServiceCounts{Down: 5, HiddenDown: 2, firstDown: []Service{{Path: NewPath("/web")}}}},
 			"bad: 5 problems | The cluster can tolerate 1 voter failure. | Service /web has no listed member. If it is retired, remove its directory. | " +
 				"2 more services have no listed member. | 2 hidden services have no listed member. Run lockfs services as root."},
+		{"unhealthy members are a warning", voters + "c voter alive", new(1),
+			Page{ServiceCounts: ServiceCounts{Degraded: 3, firstDegraded: []Service{{Path: NewPath("/web"), Failing: 1, Listed: 1, Members: 3}}}},
+			"warn: 3 problems | The cluster can tolerate 1 voter failure. | Service /web has 1 unhealthy member, and 1 of 3 listed. | " +
+				"2 services that are not named here have unhealthy members. Run lockfs services as root."},
 		{"unread services are not called fine", voters + "c voter alive", new(1), Page{ServiceCounts: ServiceCounts{More: true}},
 			"warn: 1 problem | The cluster can tolerate 1 voter failure. | Some services have too many files to be checked. Run lockfs services."},
 		{"no leader", "a voter alive", nil, Page{NotReady: "no session"},

@@ -27,6 +27,7 @@ type Page struct {
 	Jobs     *Jobs         `json:"jobs"`     // nil in the same case
 	Services *Services     `json:"services"` // nil in the same case
 
+	LockCounts    LockCounts    `json:"lock-counts"`
 	JobCounts     JobCounts     `json:"job-counts"`
 	ServiceCounts ServiceCounts `json:"service-counts"`
 	Health        Health        `json:"health"`
@@ -58,7 +59,7 @@ type Host struct {
 }
 
 // Locks is the part of the status page that lists held locks and waiting requests. It includes only
-// those that every user may see and whose paths contain the text in Filter.
+// those that every user may see and that match Filter.
 type Locks struct {
 	Filter       string `json:"filter"`
 	HeldTotal    int    `json:"held-total"`

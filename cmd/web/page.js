@@ -33,6 +33,7 @@ function formatDate(time) {
 
 const twoLines = (first, ...second) => ["div", {}, first, ["small", {}, ...second]];
 const fixed = (...parts) => ["span", { className: "fixed" }, ...parts];
+const whole = (text) => text && ["span", { className: "whole" }, text];
 const badge = (state, text = state) => ["span", { className: `badge ${levels[state] ?? "idle"}` }, text];
 const pathLink = (x) => ["a", { href: `?path=${encodeURIComponent(x["path-text"])}`, title: "Show only this path" }, x["path-text"]];
 const date = (time) => ["time", { dateTime: time }, formatDate(time)];
@@ -57,7 +58,7 @@ const processText = (x) => holderTitle(x) + orphanRemark(x);
 
 function processCell(x) {
 	if (x.holder) return twoLines(x.holder, `hold, taken on ${x.process.slice(0, x.process.lastIndexOf(":"))}`);
-	return x.comm ? twoLines(x.job ?? x.comm, x.process + orphanRemark(x)) : processText(x);
+	return x.comm ? twoLines(x.job ?? x.comm, whole(x.process), orphanRemark(x)) : ["span", {}, whole(x.process), orphanRemark(x)];
 }
 
 // blockerText describes what blocks a request. A request with no known blockers is queued behind an
@@ -74,7 +75,19 @@ function blockerText(wait) {
 
 const emptyText = (locks, text) => (locks.filter ? "None match the filter." : text);
 
-function showWaiting(locks) {
+// noLocks stands in for the lists on a page that shows no names.
+const noLocks = { held: [], waiting: [], "held-total": 0, "waiting-total": 0, hasNoNames: true };
+
+// withHidden adds a sentence about hidden locks or requests to a section's text. If all of them are
+// hidden, that sentence replaces the text.
+function withHidden(text, { locks, shown, hidden, noun, verb }) {
+	if (hidden === 0) return text;
+	const reason = locks.hasNoNames ? ", but this page shows no names" : " in directories that not every user may list";
+	const sentence = `${count(hidden, `hidden ${noun} is`, `hidden ${noun}s are`)} ${verb}${reason}. Run lockfs ls as root to list all ${noun}s.`;
+	return shown === 0 && !locks.filter ? sentence : `${text} ${sentence}`;
+}
+
+function showWaiting(locks, counts) {
 	const waiting = locks.waiting, total = locks["waiting-total"];
 	fillTable(find("waiting"), waiting.map((w) => ({
 		cells: [pathLink(w), modeCell(w), processCell(w), age(w.since), blockerText(w)], bad: w.deadlock,
@@ -85,13 +98,8 @@ function showWaiting(locks) {
 	if (drawn < total) text += ` The graph shows ${drawn} of them`;
 	if (drawn < total && waiting.length < total) text += `, the table ${waiting.length}`;
 	if (drawn < total) text += ": deadlocks first, then the oldest of each file. Filter by path to see others.";
-	const hidden = locks["hidden-waiting"];
-	if (hidden > 0) {
-		if (total === 0 && !locks.filter) text = "";
-		text += ` ${count(hidden, "hidden request is", "hidden requests are")} waiting for files that not every user may see.`;
-		text += " Run lockfs ls as root to list all requests.";
-	}
-	setText(find("waiting-text"), text.trim());
+	text = withHidden(text, { locks, shown: total, hidden: counts["hidden-waiting"], noun: "request", verb: "waiting" });
+	setText(find("waiting-text"), text);
 	find("waiting-graph").setAttribute("aria-label", `${text} The table below says what blocks each of them.`);
 }
 
@@ -106,14 +114,15 @@ function showDeadlocks(list) {
 	find("deadlock-graph").setAttribute("aria-label", "The newest deadlock. The first row of the table below describes it.");
 }
 
-function showHeld(locks) {
+function showHeld(locks, counts) {
 	const total = locks["held-total"];
 	fillTable(find("held"), locks.held.map((l) => ({
 		cells: [pathLink(l), modeCell(l), processCell(l), age(l.since), l.fence, dateCell(l.ends), l.note],
 	})));
 	let text = total === 0 ? emptyText(locks, "No locks are held.") : `${count(total, "lock is held", "locks are held")}.`;
 	if (locks.held.length < total) text += ` The table shows the ${locks.held.length} oldest. Filter by path to see others; lockfs ls lists them all.`;
-	if (locks.more) text += " There are more locks than this page reads, so all its numbers are too low.";
+	text = withHidden(text, { locks, shown: total, hidden: counts["hidden-held"], noun: "lock", verb: "held" });
+	if (counts.more) text += " There are more locks than this page reads, so all its numbers are too low.";
 	setText(find("held-text"), text);
 }
 
@@ -164,7 +173,7 @@ function showJobs(jobs, counts, filter) {
 	find("hidden-jobs").hidden = counts.hidden === 0;
 	setText(find("hidden-jobs"), `${count(counts.hidden, "job is", "jobs are")} hidden, ${reason}. ` +
 		`${needy ? `${count(needy, "hidden job needs", "hidden jobs need")} attention. ` : ""}Run lockfs jobs as root to list all jobs.`);
-	showHistory(list.find((job) => job["path-text"] === filter));
+	showHistory(list.find((job) => job["path-text"] === filter?.replace(/\/$/, "")));
 }
 
 // showHistory lists the runs of the job that the filter names, if there is one.
@@ -183,8 +192,11 @@ function serviceRow(service) {
 }
 
 function memberRow(member) {
-	const state = ["div", {}, badge(member.state), member.health && badge(member.health)];
-	return { cells: [pathLink(member), state, member.value, member.process, dateCell(member.since), member.reason] };
+	const isOut = member.state === "maintenance";
+	const state = isOut ? twoLines(badge(member.state), member.health ? `otherwise ${member.health}` : "not registered") : badge(member.state);
+	const since = isOut ? member["maintenance-since"] : member.since;
+	const value = member.value?.length <= 24 ? whole(member.value) : member.value; // such as an address
+	return { cells: [pathLink(member), state, value, whole(member.process), dateCell(since), member.reason] };
 }
 
 function showServices(services, counts, filter) {
@@ -192,6 +204,7 @@ function showServices(services, counts, filter) {
 	fillTable(find("services"), list.map(serviceRow));
 	fillTable(find("members"), members.map(memberRow));
 	let text = counts.down ? `${count(counts.down, "service has", "services have")} no listed member.` : "Every service has a listed member.";
+	if (counts.degraded) text += ` ${count(counts.degraded, "service has", "services have")} unhealthy members.`;
 	if (services && filter) text = `${count(list.length, "service", "services")} and ${count(members.length, "member", "members")} match the filter.`;
 	if (more || counts.more) text += " There are more than this page shows. Filter by path, or run lockfs services.";
 	setText(find("services-text"), text);
@@ -216,19 +229,20 @@ function showHosts(hosts) {
 	}));
 }
 
-function showTotals({ hosts, locks, outdated, "job-counts": jobs, "service-counts": services }) {
+function showTotals({ hosts, locks, outdated, "lock-counts": lockCounts, "job-counts": jobs, "service-counts": services }) {
 	const tile = (section, label, value, rest, isBad) => ["a", { href: `#${section}-section`, className: isBad ? "bad" : "" },
 		["small", {}, label], ["b", {}, number(value)], ["span", {}, ` ${rest}`]];
 	const scope = locks?.filter ? "matching" : "";
 	const needy = jobs["need-attention"];
 	const jobsTile = needy ? tile("jobs", "Jobs needing attention", needy, `of ${number(jobs.total)}`, true) : tile("jobs", "Jobs", jobs.total, "");
-	const hiddenWaiting = locks && !locks.filter ? locks["hidden-waiting"] : 0;
+	const held = scope ? locks["held-total"] : lockCounts.held;
+	const waiting = scope ? locks["waiting-total"] : lockCounts.waiting;
 	fill(find("totals"), [
 		tile("hosts", "Hosts", hosts.filter((h) => h.state === "alive").length, `of ${number(hosts.length)} up`, hosts.some((h) => h.down)),
 		!outdated && services.total > 0 && tile("services", "Services", services.total - services.down, `of ${number(services.total)} up`, services.down > 0),
 		!outdated && jobsTile,
-		locks && tile("held", "Locks held", locks["held-total"], scope),
-		locks && tile("waiting", "Requests waiting", locks["waiting-total"] + hiddenWaiting, scope, locks.waiting.some((w) => w.deadlock)),
+		!outdated && tile("held", "Locks held", held, scope),
+		!outdated && tile("waiting", "Requests waiting", waiting, scope, locks?.waiting.some((w) => w.deadlock)),
 	].filter(Boolean));
 }
 
@@ -247,16 +261,14 @@ function show(status) {
 	const locks = status.locks;
 	showHealth(status.health);
 	showTotals(status);
-	for (const part of document.querySelectorAll(".locks, #filter")) part.hidden = !locks;
+	for (const part of document.querySelectorAll("#deadlocks-section, #held-note, #filter")) part.hidden = !locks;
 	find("outdated").hidden = !status.outdated;
-	find("jobs-section").hidden = Boolean(status.outdated);
+	for (const part of document.querySelectorAll("#jobs-section, #waiting-section, #held-section")) part.hidden = Boolean(status.outdated);
 	find("services-section").hidden = Boolean(status.outdated) || status["service-counts"].total === 0;
 	document.body.classList.toggle("filtered", Boolean(locks?.filter));
-	if (locks) {
-		showWaiting(locks);
-		showDeadlocks(locks.deadlocks);
-		showHeld(locks);
-	}
+	showWaiting(locks ?? noLocks, status["lock-counts"]);
+	showHeld(locks ?? noLocks, status["lock-counts"]);
+	if (locks) showDeadlocks(locks.deadlocks);
 	showServices(status.services, status["service-counts"], locks?.filter);
 	showJobs(status.jobs, status["job-counts"], locks?.filter);
 	showHosts(status.hosts);
@@ -270,7 +282,10 @@ function show(status) {
 let wake = () => {}; // cuts short the pause before the next poll
 let lastAnswer = new Date();
 
+const showLastUpdate = () => setText(find("footer"), `Not updated since ${formatDate(lastAnswer)}.`);
+
 async function refresh() {
+	const overdue = setTimeout(showLastUpdate, 2 * interval); // a frozen daemon takes longer to time out
 	try {
 		const answer = await fetch(`status.json${location.search}`, { signal: AbortSignal.timeout(10000) });
 		if (!answer.ok) throw new Error(await answer.text());
@@ -281,7 +296,9 @@ async function refresh() {
 		console.error(err);
 		showHealth({ level: "bad", headline: "The daemon is not responding", problems: [`This page was last updated at ${formatDate(lastAnswer)}.`] });
 		find("live").className = "stale";
+		showLastUpdate();
 	}
+	clearTimeout(overdue);
 }
 
 const path = find("path");

@@ -61,9 +61,9 @@ type Run struct {
 }
 
 // PublicJobs lists the jobs that every user on this machine is allowed to see and whose paths
-// contain the filter string. It also returns totals, which include the jobs that are not listed. If
+// match the filter. It also returns totals, which include the jobs that are not listed. If
 // none of the mounts is accessible to all users, no job is public and the list is nil.
-func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) (*Jobs, JobCounts) {
+func PublicJobs(v *state.View, mounts []*fs.Mounted, filter Filter, now time.Time) (*Jobs, JobCounts) {
 	var counts JobCounts
 	mount := slices.IndexFunc(mounts, isPublic)
 	public := []Job{} // non-nil, so that JSON shows []
@@ -91,7 +91,7 @@ func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Tim
 	slices.SortFunc(public, compareJobs)
 	counts.firstNeedy = slices.Clone(public[:min(counts.NeedAttention-counts.HiddenNeedAttention, maxNamed)])
 	isCut := counts.More && len(public) == pageJobsRead
-	public = slices.DeleteFunc(public, func(j Job) bool { return !strings.Contains(j.Text, filter) })
+	public = slices.DeleteFunc(public, func(j Job) bool { return !filter.matches(j.Path.Path) })
 
 	jobs := &Jobs{List: slices.Clone(firstRows(public)), More: isCut || len(public) > pageRows}
 	for i := range jobs.List {

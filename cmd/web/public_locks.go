@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,8 +21,7 @@ import (
 
 // Limits of the status page.
 const (
-	pageRows      = 200    // rows per table
-	pageLocksRead = 50_000 // locks scanned for one page
+	pageRows      = 200 // rows per table
 	pageCycles    = 20
 	pageQueue     = 8 // requests listed per file before other files get a turn
 	pageBlockers  = 8 // blockers listed per request
@@ -36,28 +34,29 @@ const (
 // that every user on this machine may see.
 type publicReader struct {
 	view    *state.View
-	mountFS *fs.FS
+	mountFS *fs.FS // nil if no mount is open to all users
 	now     time.Time
-	filter  string                              // substring of the displayed path; "" matches all
+	filter  Filter
 	cycles  map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
 	users   map[uint32]string                   // cache of user names by UID
 }
 
-// PublicLocks returns the locks and requests that every user on this machine may see and whose
-// paths contain the filter string. It returns nil if no mount is open to all users.
-func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
+// PublicLocks is like PublicJobs, for locks and requests. The filter also selects the locks on the
+// directories above its path.
+func PublicLocks(v *state.View, mounts []*fs.Mounted, filter Filter, now time.Time) (*Locks, LockCounts) {
 	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}, users: map[uint32]string{}}
 	for _, m := range mounts {
 		if isPublic(m) {
 			p.mountFS = m.FS()
 		}
 	}
+	held, waits, counts := p.findLocks()
 	if p.mountFS == nil {
-		return nil
+		return nil, counts
 	}
 
 	// The lists are non-nil, so that JSON shows [] rather than null.
-	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
+	l := &Locks{Filter: string(filter), Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
 	for _, x := range v.Suspicions() {
 		for _, link := range x.Links {
 			p.cycles[link.Wait] = link
@@ -65,109 +64,102 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 		}
 	}
 
-	held, waits := p.findLocks(l)
-	orphans := p.findOrphans(&l.More)
-	l.HeldTotal, l.WaitingTotal = len(held)+len(orphans), len(waits)
+	l.HeldTotal, l.WaitingTotal = len(held), len(waits)
+	l.HiddenWaiting = counts.HiddenWaiting
+	l.More = counts.More
 
-	for _, x := range p.chooseHeld(held, orphans) {
+	slices.SortStableFunc(held, compareAge)
+	for _, x := range firstRows(held) {
 		l.Held = append(l.Held, p.describeLock(x))
 	}
-	for _, r := range p.chooseWaiters(waits) {
-		l.Waiting = append(l.Waiting, p.describeWaiter(r))
+	for _, w := range p.chooseWaiters(waits) {
+		l.Waiting = append(l.Waiting, p.describeWaiter(w))
 	}
 	for x := range newestFirst(v.Deadlocks(), pageCycles) {
 		if p.mountFS.IsPublicCycle(x) && slices.ContainsFunc(x.Members, func(w state.DeadlockMember) bool { return p.matches(w.Wait.Ino) }) {
 			l.Deadlocks = append(l.Deadlocks, p.describeDeadlock(x))
 		}
 	}
-	return l
+	return l, counts
 }
 
-// findLocks returns the locks and requests that match the filter and that every user may see. It
-// sets l.HiddenWaiting, and also l.More if it stops early at the pageLocksRead limit.
-func (p *publicReader) findLocks(l *Locks) (held, waits []*state.Report) {
-	read := 0
-	last := uint64(0) // reports are ordered by file
+// findLocks returns the locks and requests that match the filter and that every user may see, and
+// the totals of all.
+func (p *publicReader) findLocks() (held, waits []lockd.StateLock, counts LockCounts) {
+	last := uint64(0) // the locks of a file mostly come together
 	isVisible, matches := false, false
-	for r := range p.view.AllReports() {
-		read++
-		if read > pageLocksRead {
-			l.More = true
-			break
+	isComplete := scanLocks(p.view, func(l lockd.StateLock) {
+		if l.Ino != last {
+			last = l.Ino
+			isVisible = p.mountFS != nil && p.mountFS.IsPublic(l.Ino)
+			matches = isVisible && p.matches(l.Ino)
 		}
-		if r.Ino != last {
-			last = r.Ino
-			isVisible = p.mountFS.IsPublic(r.Ino)
-			matches = isVisible && p.matches(r.Ino)
-		}
+		counts.add(l, !isVisible)
 		switch {
-		case !isVisible && r.IsWait():
-			l.HiddenWaiting++
 		case !matches:
-		case r.IsWait():
-			waits = append(waits, r)
+		case l.IsWait:
+			waits = append(waits, l)
 		default:
-			held = append(held, r)
+			held = append(held, l)
 		}
-	}
-	return held, waits
-}
-
-// findOrphans returns the orphan locks that match the filter and that every user may see. It stops
-// after reading pageLocksRead persistent locks, and sets *more to true if any remain. Orphans need
-// this separate search because no host reports them, so findLocks misses them.
-func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
-	read := 0
-	for x := range p.view.AllPersistentLocks() {
-		read++
-		if read > pageLocksRead {
-			*more = true
-			break
-		}
-		if x.IsOrphan() && p.mountFS.IsPublic(x.Ino) && p.matches(x.Ino) {
-			orphans = append(orphans, x)
-		}
-	}
-	return orphans
+	})
+	counts.More = !isComplete
+	return held, waits, counts
 }
 
 func (p *publicReader) matches(ino uint64) bool {
-	return p.filter == "" || strings.Contains(NewPath(p.view.Path(ino)).Text, p.filter)
-}
-
-// chooseHeld merges the held locks with the orphan locks, and returns at most pageRows of them,
-// oldest first.
-func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.PersistentLock) (oldest []lockd.StateLock) {
-	slices.SortFunc(held, compareAge)
-	for _, r := range firstRows(held) {
-		oldest = append(oldest, lockd.ReportedLock(p.view, r))
+	if p.filter == "" {
+		return true
 	}
-	slices.SortFunc(orphans, func(a, b *state.PersistentLock) int { return cmp.Compare(a.Since, b.Since) })
-	for _, x := range firstRows(orphans) {
-		oldest = append(oldest, lockd.OrphanLock(x))
-	}
-	slices.SortStableFunc(oldest, func(a, b lockd.StateLock) int { return cmp.Compare(a.Since, b.Since) })
-	return firstRows(oldest)
+	n, path := p.view.Node(ino), p.view.Path(ino)
+	isDirAbove := n != nil && n.Dir && p.filter.isBelow(path)
+	return isDirAbove || p.filter.matches(path)
 }
 
 // chooseWaiters returns up to pageRows requests to show: those in suspected deadlocks, then the
 // next few for each file, then the rest.
-func (p *publicReader) chooseWaiters(waits []*state.Report) []*state.Report {
-	slices.SortFunc(waits, func(a, b *state.Report) int { return a.Turn().Compare(b.Turn()) })
-	rank, queued := make(map[*state.Report]int, len(waits)), map[uint64]int{}
-	for _, r := range waits {
-		if _, inCycle := p.cycles[r.ReportKey]; !inCycle {
-			rank[r] = 1 + queued[r.Ino]/pageQueue
-			queued[r.Ino]++
+func (p *publicReader) chooseWaiters(waits []lockd.StateLock) []lockd.StateLock {
+	slices.SortStableFunc(waits, compareTurns)
+	var rounds [][]lockd.StateLock
+	queued := map[uint64]int{}
+	for _, w := range waits {
+		round := 0
+		if _, inCycle := p.cycleLinkOf(w); !inCycle {
+			round = 1 + queued[w.Ino]/pageQueue
+			queued[w.Ino]++
 		}
+		for len(rounds) <= round {
+			rounds = append(rounds, nil)
+		}
+		rounds[round] = append(rounds[round], w)
 	}
-	slices.SortStableFunc(waits, func(a, b *state.Report) int { return cmp.Compare(rank[a], rank[b]) })
-	return firstRows(waits)
+	return firstRows(slices.Concat(rounds...))
+}
+
+// cycleLinkOf returns a request's place in a suspected deadlock, if it has one.
+func (p *publicReader) cycleLinkOf(w lockd.StateLock) (link state.CycleLink, inCycle bool) {
+	if w.Report != nil {
+		link, inCycle = p.cycles[w.Report.ReportKey]
+	}
+	return link, inCycle
 }
 
 func firstRows[T any](list []T) []T { return list[:min(len(list), pageRows)] }
 
-func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
+func compareAge(a, b lockd.StateLock) int { return cmp.Compare(a.Since, b.Since) }
+
+// compareTurns puts requests for byte ranges last. They have queues of their own, and are in order.
+func compareTurns(a, b lockd.StateLock) int {
+	switch {
+	case a.Range != nil && b.Range != nil:
+		return 0
+	case a.Range != nil:
+		return 1
+	case b.Range != nil:
+		return -1
+	}
+	return a.Report.Turn().Compare(b.Report.Turn())
+}
 
 // describeLock returns the status page's row for a lock or request. It does not fill in the
 // blockers.
@@ -192,22 +184,25 @@ func noteOf(x lockd.StateLock) string {
 	if x.Orphan.Key() == 0 {
 		note = state.ParseHoldLabel(note).Note
 	}
-	return output.Printable(note)
+	return printableProse(note)
 }
 
 // describeWaiter returns the status page's row for a waiting request, including the request's
 // blockers and inherited locks.
-func (p *publicReader) describeWaiter(r *state.Report) Lock {
-	l := p.describeLock(lockd.ReportedLock(p.view, r))
-	link, inCycle := p.cycles[r.ReportKey]
+func (p *publicReader) describeWaiter(w lockd.StateLock) Lock {
+	l := p.describeLock(w)
+	link, inCycle := p.cycleLinkOf(w)
 	l.Deadlock = inCycle
 	if by := p.view.Report(link.Blocker); inCycle && by != nil && p.isPublicBlocker(&l, by.Ino) {
 		l.BlockedBy = append(l.BlockedBy, p.describeBlocker(lockd.ReportedLock(p.view, by), true))
 	}
-	p.addMemberAsBlocker(&l, r.Ino)
-	p.addBlockers(&l, r)
+	p.addMemberAsBlocker(&l, w.Ino)
+	p.addBlockers(&l, w)
+	if w.Report == nil {
+		return l
+	}
 
-	for from := range lockd.InheritedLocks(p.view, r) {
+	for from := range lockd.InheritedLocks(p.view, w.Report) {
 		if name := from.Party.String(); p.mountFS.IsPublic(from.Ino) && !slices.Contains(l.Inherits, name) {
 			l.Inherits = append(l.Inherits, name)
 		}
@@ -231,10 +226,11 @@ func (p *publicReader) addMemberAsBlocker(l *Lock, ino uint64) {
 
 // addBlockers fills in l.BlockedBy with the processes whose locks block a request. If no lock
 // blocks it, the list names the processes whose requests are queued ahead of it instead.
-func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
+func (p *publicReader) addBlockers(l *Lock, w lockd.StateLock) {
 	var earlier []Blocker
-	link, looks := p.cycles[r.ReportKey], 0
-	for by := range lockd.BlockersOf(p.view, r) {
+	link, _ := p.cycleLinkOf(w)
+	looks := 0
+	for by := range w.Blockers(p.view) {
 		looks++
 		if looks > blockersRead || len(l.BlockedBy) == pageBlockers {
 			l.MoreBlockers = true
@@ -258,7 +254,10 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	if len(l.BlockedBy) == 0 {
 		l.BlockedBy = earlier
 	}
-	if n := p.view.Node(r.WaitsAt); looks == 0 && n != nil && n.Dir {
+	if looks > 0 || w.Range != nil {
+		return
+	}
+	if n := p.view.Node(w.Report.WaitsAt); n != nil && n.Dir {
 		l.MoreBlockers = true // the search below a directory may have stopped early
 	}
 }

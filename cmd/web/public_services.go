@@ -33,8 +33,11 @@ type ServiceCounts struct {
 	Hidden     int  `json:"hidden"`
 	HiddenDown int  `json:"hidden-down"`
 	More       bool `json:"more"` // the counts are too low: some services are too large to examine
+	// Degraded counts the services that are up, but have a member that is failing or silent.
+	Degraded int `json:"degraded"`
 
-	firstDown []Service // up to maxNamed public services that are down
+	firstDown     []Service // up to maxNamed public services that are down
+	firstDegraded []Service // the same for those that are degraded
 }
 
 // A Service is a row of the table of services.
@@ -45,11 +48,14 @@ type Service struct {
 	Members int                `json:"members"` // including those that are not listed, or are hidden
 	Hidden  int                `json:"hidden"`  // members that not every user may read
 
+	// Failing counts the members that are failing or silent, apart from those in maintenance.
+	Failing int `json:"failing"`
+
 	public []lockd.ServiceMember
 }
 
 // A MemberRow is a row of `lockfs services`. Value and Reason are for display, so they are escaped,
-// and may be shortened.
+// and may be shortened. Text has the name that the member has registered, rather than its file's.
 type MemberRow struct {
 	Path
 	State   lockd.MemberState `json:"state"`
@@ -58,10 +64,12 @@ type MemberRow struct {
 	Process string            `json:"process,omitempty"` // HOST:PID
 	Since   time.Time         `json:"since,omitzero"`
 	Reason  string            `json:"reason,omitempty"`
+
+	MaintenanceStart time.Time `json:"maintenance-since,omitzero"`
 }
 
 // PublicServices is like PublicJobs, for the results of lockd.Host.Services.
-func PublicServices(v *state.View, all []lockd.Service, mounts []*fs.Mounted, filter string) (*Services, ServiceCounts) {
+func PublicServices(v *state.View, all []lockd.Service, mounts []*fs.Mounted, filter Filter) (*Services, ServiceCounts) {
 	var counts ServiceCounts
 	var public []lockd.Service
 	mount := slices.IndexFunc(mounts, isPublic)
@@ -70,7 +78,7 @@ func PublicServices(v *state.View, all []lockd.Service, mounts []*fs.Mounted, fi
 			counts.More = true
 			continue
 		}
-		isHidden := mount < 0 || !isSearchableByAll(s.Dir) || !mounts[mount].FS().IsWorldReadable(s.Dir)
+		isHidden := mount < 0 || !mounts[mount].FS().IsWorldReadable(s.Dir)
 		counts.add(s, isHidden)
 		if !isHidden {
 			public = append(public, s)
@@ -89,13 +97,16 @@ func PublicServices(v *state.View, all []lockd.Service, mounts []*fs.Mounted, fi
 		return cmp.Or(compareServiceStates(a.State, b.State), strings.Compare(a.Text, b.Text))
 	})
 	counts.firstDown = slices.Clone(rows[:min(counts.Down-counts.HiddenDown, maxNamed)])
+	for _, s := range rows {
+		if s.State == lockd.ServiceUp && s.Failing > 0 && len(counts.firstDegraded) < maxNamed {
+			counts.firstDegraded = append(counts.firstDegraded, s)
+		}
+	}
 
 	services := chooseServices(rows, filter)
 	services.More = services.More || len(public) > len(rows)
 	return services, counts
 }
-
-func isSearchableByAll(dir *state.Node) bool { return dir.Perm&0o111 == 0o111 }
 
 // compareServiceStates puts down before up.
 func compareServiceStates(a, b lockd.ServiceState) int { return cmp.Compare(a, b) }
@@ -112,10 +123,22 @@ func (c *ServiceCounts) add(s lockd.Service, isHidden bool) {
 	if isDown && isHidden {
 		c.HiddenDown++
 	}
+	if !isDown && countFailing(s) > 0 {
+		c.Degraded++
+	}
+}
+
+func countFailing(s lockd.Service) (count int) {
+	for _, m := range s.Members {
+		if m.State == lockd.MemberFailing || m.State == lockd.MemberSilent {
+			count++
+		}
+	}
+	return count
 }
 
 func newService(v *state.View, s lockd.Service, mountFS *fs.FS) Service {
-	row := Service{Path: NewPath(v.Path(s.Dir.Ino)), State: s.State, Listed: s.Listed, Members: len(s.Members)}
+	row := Service{Path: NewPath(v.Path(s.Dir.Ino)), State: s.State, Listed: s.Listed, Members: len(s.Members), Failing: countFailing(s)}
 	for _, m := range s.Members {
 		if mountFS.IsWorldReadable(m.File) {
 			row.public = append(row.public, m)
@@ -127,17 +150,17 @@ func newService(v *state.View, s lockd.Service, mountFS *fs.FS) Service {
 }
 
 // chooseServices returns up to pageRows services, and as many members, that match the filter.
-func chooseServices(rows []Service, filter string) *Services {
+func chooseServices(rows []Service, filter Filter) *Services {
 	matching := []Service{} // non-nil, so that JSON shows []
 	up, others := []MemberRow{}, []MemberRow{}
 	memberCount := 0
 	for _, s := range rows {
-		if strings.Contains(s.Text, filter) {
+		if filter.matches(s.Path.Path) {
 			matching = append(matching, s)
 		}
 		prefix := strings.TrimSuffix(s.Path.Path, "/") + "/"
 		for _, m := range s.public {
-			if filter != "" && !strings.Contains(NewPath(prefix+m.Name).Text, filter) {
+			if !filter.matches(prefix + m.Name) {
 				continue
 			}
 			memberCount++
@@ -146,7 +169,7 @@ func chooseServices(rows []Service, filter string) *Services {
 				list = &up
 			}
 			if len(*list) < pageRows {
-				*list = append(*list, newMemberRow(prefix+m.Name, m))
+				*list = append(*list, newMemberRow(prefix, m))
 			}
 		}
 	}
@@ -156,10 +179,12 @@ func chooseServices(rows []Service, filter string) *Services {
 	}
 }
 
-func newMemberRow(path string, m lockd.ServiceMember) MemberRow {
-	row := MemberRow{Path: NewPath(path), State: m.State, Health: m.Health, Since: m.Since}
+// newMemberRow returns a member's row. prefix is its service's path, with a trailing slash.
+func newMemberRow(prefix string, m lockd.ServiceMember) MemberRow {
+	row := MemberRow{Path: NewPath(prefix + m.Name), State: m.State, Health: m.Health, Since: m.Since, MaintenanceStart: encodableTime(m.MaintenanceStart)}
+	row.Text = NewPath(prefix + withKeys(m.Name)).Text
 	row.Value = NewPath(strings.TrimSuffix(string(m.Value), "\n")).Text
-	row.Reason = NewPath(m.Reason).Text
+	row.Reason = printableProse(NewPath(m.Reason).Path)
 	if m.Host != "" {
 		row.Process = fmt.Sprintf("%s:%d", output.Printable(m.Host), m.PID)
 	}

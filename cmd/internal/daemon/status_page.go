@@ -57,11 +57,11 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	if !names || p.IsOutdated {
 		mounts = nil // names are shown only through a public mount
 	}
-	filter = web.NormalizeFilter(filter, mounts)
-	p.Locks = web.PublicLocks(v, mounts, filter, p.Made)
-	p.Jobs, p.JobCounts = web.PublicJobs(v, mounts, filter, p.Made)
+	paths := web.NewFilter(filter, mounts)
+	p.Locks, p.LockCounts = web.PublicLocks(v, mounts, paths, p.Made)
+	p.Jobs, p.JobCounts = web.PublicJobs(v, mounts, paths, p.Made)
 	services, servicesView := a.Host.Services(nil)
-	p.Services, p.ServiceCounts = web.PublicServices(servicesView, services, mounts, filter)
+	p.Services, p.ServiceCounts = web.PublicServices(servicesView, services, mounts, paths)
 
 	if s.Leader != "" {
 		p.Health.Tolerance = new(a.Node.FailureTolerance())

@@ -43,9 +43,11 @@ func FuzzParseWait(f *testing.F) {
 
 func TestJobNameShowsNoArgument(t *testing.T) {
 	for command, want := range map[string]string{
-		"/usr/bin/backup --password x": "backup", " backup|gzip": "sh", "PASSWORD=x backup": "sh", `"my backup"`: "sh", "": "sh",
+		"/usr/bin/backup --password x": "backup", " backup|gzip": "backup", "PASSWORD=x backup": "backup", `"my backup"`: "sh", "": "sh",
 		"cd dir && ./migrate.sh x": "migrate.sh", "set -e; cd /a\nexec backup x": "backup", `cd "a; secret" && backup`: "sh",
-		"setup x; backup": "setup",
+		"setup x; backup": "setup", "backup.sh>/dev/null": "backup.sh", "2>/dev/null backup": "sh", ">secret backup": "sh",
+		`A='a secret' B="b $C secret" D=$E/f backup`: "backup", `A=a\ secret backup`: "sh", `A="a\" secret " backup`: "sh",
+		"A=$(cat secret ) backup": "sh", "A=`cat secret ` backup": "sh", "A=${B:-a secret } backup": "sh", `A=$'a\' secret ' backup`: "sh",
 	} {
 		if got := jobName([]string{"/bin/sh", "-c", command}, true); got != want {
 			t.Errorf("-c %q is named %q, want %q", command, got, want)

@@ -20,10 +20,10 @@ func TestPageShowsServices(t *testing.T) {
 		member 8 '<img>' b "up data=$(printf %2000s | tr ' ' x)"; lockfs maintenance "$M/<img>/b" '<img src=y>'`)
 	d.runHolder(t, registerFunction+`member 7 '<img>' c 'failing data=10.0.0.3:80'
 		member 8 '<img>' secret 'failing data=password'; chmod 600 "$M/<img>/secret"`)
-	b.awaitTexts("#members :is(a, .badge)", "/<img>/b\nmaintenance\nup\n/<img>/c\nfailing\n/<img>/a\nup")
+	b.awaitTexts("#members :is(a, .badge)", "/<img>/b\nmaintenance\n/<img>/c\nfailing\n/<img>/a\nup")
 	b.awaitTexts("#services td", "/<img>\nup\n1 of 4 listed; 1 hidden, because not every user may read the file")
 	b.awaitTexts("#members tr:first-child td:last-child, #members tr:last-child td:nth-child(3)", "<img src=y>\n<img src=x>")
-	b.awaitTexts("#headline", "No problems")
+	b.awaitTexts("#health.warn li", "Service /<img> has 2 unhealthy members, and 1 of 4 listed.")
 	if b.eval(`document.querySelectorAll("img").length === 0`) != true {
 		t.Error("a member became a part of the page")
 	}
@@ -49,7 +49,7 @@ func TestPageShowsServices(t *testing.T) {
 	b.awaitTexts("#health.bad :is(#headline, li)", "2 problems\nService /<img> has no listed member. If it is retired, remove its directory.\n"+
 		"1 hidden service has no listed member. Run lockfs services as root.")
 	for _, filter := range []string{"", "priv", "secr"} {
-		const counts = `"service-counts":{"total":2,"down":2,"hidden":1,"hidden-down":1,"more":false}`
+		const counts = `"service-counts":{"total":2,"down":2,"hidden":1,"hidden-down":1,"more":false,"degraded":0}`
 		status := a.get("/status.json?path=" + filter)
 		hasLeak := strings.Contains(status, "private") || strings.Contains(status, "/secret") || strings.Contains(status, "password")
 		if hasLeak || !strings.Contains(status, counts) {
