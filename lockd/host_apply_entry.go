@@ -121,7 +121,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.holders.ForgetIfUnlocked(holders.RangeOwner{Ino: c.Ino, Owner: c.Owner})
 		}
 	case state.HostGranted:
-		h.lateGrants.noteHostGrant(c.Ino)
+		h.lateGrants.noteHostGrant(c.Ino, c.Mode, c.Session == h.session.id())
 	case state.HostRefused, state.HostLowered, state.HostRemovable:
 		h.nodeChanger.handleRecallResponse(c, at.view)
 	case state.Recall:

@@ -9,8 +9,8 @@
 // asks for the holders while the request waits. If it cannot ask, it goes by the replicated state:
 //
 //   - For a host that does not answer, that host's reports count.
-//   - For the time in which this host was cut off, a commit of the file's value counts. The holder
-//     of `9>FILE` always makes one.
+//   - For the time in which this host was cut off, a grant to another host counts. So does a commit
+//     of the file's value, which the holder of `9>FILE` makes even if its host had the lock cached.
 //
 // A holder whose own try-lock is refused runs no job. If it counted, loops that reopen the file
 // would keep making each other late. A late holder therefore does not count until it has had time
@@ -57,9 +57,10 @@ type lateGrantsHost interface {
 // lateGrants watches the holders of the resources that opens are waiting for.
 type lateGrants struct {
 	*core
-	host    lateGrantsHost
-	table   *table.Table
-	queries *holderquery.Client
+	host     lateGrantsHost
+	table    *table.Table
+	proposer *proposer
+	queries  *holderquery.Client
 
 	// Guarded by core.mu.
 	watches       map[uint64]*holderWatch // by resource
@@ -74,8 +75,12 @@ type holderWatch struct {
 	pause    time.Duration
 	// startedAt is when the pause last began to grow.
 	startedAt int64
-	// cutOffAt is when this host was last found to have no leader or no lease.
-	cutOffAt int64
+	// isBehind is set from a probe that the leader did not answer until one that it does. A host
+	// that is cut off takes seconds to lose its leader, and can miss a whole job meanwhile.
+	isBehind  bool
+	isProbing bool
+	// caughtUpAt is when isBehind was last cleared.
+	caughtUpAt int64
 }
 
 // queuePlace is where a request waits, and the mode that it needs there: its own on its file, or an
@@ -99,8 +104,8 @@ type tryLockDelay struct {
 	delay time.Duration
 }
 
-func newLateGrants(c *core, host lateGrantsHost, t *table.Table, queries *holderquery.Client) *lateGrants {
-	return &lateGrants{core: c, host: host, table: t, queries: queries, watches: make(map[uint64]*holderWatch)}
+func newLateGrants(c *core, host lateGrantsHost, t *table.Table, p *proposer, queries *holderquery.Client) *lateGrants {
+	return &lateGrants{core: c, host: host, table: t, proposer: p, queries: queries, watches: make(map[uint64]*holderWatch)}
 }
 
 // addWait starts to look for holders on behalf of l's waiting request.
@@ -127,7 +132,11 @@ func (g *lateGrants) finishWait(l *Lock, isGranted bool) {
 		return
 	}
 	since, isWatched := w.requests[l]
-	if isWatched && isGranted && g.wasWrittenBetween(l.entry.Ino, since, w.cutOffAt) {
+	behindUntil := w.caughtUpAt
+	if w.isBehind {
+		behindUntil = g.cfg.Now()
+	}
+	if isWatched && isGranted && g.wasWrittenBetween(l.entry.Ino, since, behindUntil) {
 		l.ensureRare().lateGrant.IsLate = true
 	}
 	g.removeRequest(w, l)
@@ -156,11 +165,24 @@ func (g *lateGrants) wasWrittenBetween(ino uint64, from, to int64) bool {
 }
 
 // noteHostGrant asks again at once when a host gets a resource after a long wait. The next regular
-// question could miss a short job, especially while the last one still waits for a dead host.
-func (g *lateGrants) noteHostGrant(ino uint64) {
+// question could miss a short job, especially while the last one still waits for a dead host. If this
+// host is catching up, the job may be over already, so another host's grant is proof enough.
+func (g *lateGrants) noteHostGrant(ino uint64, mode queue.Mode, isForThisHost bool) {
 	g.mu.AssertHeld()
 	w := g.watches[ino]
-	if w == nil || g.cfg.Now()-w.startedAt < int64(maxHolderCheck) {
+	if w == nil {
+		return
+	}
+	if w.isBehind && !isForThisHost {
+		for l := range w.requests {
+			if !queue.Compatible(mode, l.wait.mode) {
+				l.ensureRare().lateGrant.IsLate = true
+				g.removeRequest(w, l)
+			}
+		}
+	}
+
+	if len(w.requests) == 0 || g.cfg.Now()-w.startedAt < int64(maxHolderCheck) {
 		return
 	}
 	w.startedAt = g.cfg.Now()
@@ -171,6 +193,7 @@ func (g *lateGrants) noteHostGrant(ino uint64) {
 // check marks the requests that were waiting while somebody held the resource, or the directory at
 // which they are queued.
 func (g *lateGrants) check(w *holderWatch) {
+	g.startProbe(w)
 	var late []*Lock
 	for place, requests := range g.groupByPlace(w) {
 		if g.isInUse(place) {
@@ -183,9 +206,6 @@ func (g *lateGrants) check(w *holderWatch) {
 	if g.phase == phaseClosed {
 		return
 	}
-	if g.isCutOff() {
-		w.cutOffAt = g.cfg.Now()
-	}
 	for _, l := range late {
 		if _, isWaiting := w.requests[l]; isWaiting {
 			l.ensureRare().lateGrant.IsLate = true
@@ -196,6 +216,28 @@ func (g *lateGrants) check(w *holderWatch) {
 		w.pause = min(2*w.pause, maxHolderCheck)
 		w.timer.Reset(w.pause)
 	}
+}
+
+// startProbe finds out whether this host keeps up with the log. It does not wait for the result,
+// because the holders must be asked during an election too.
+func (g *lateGrants) startProbe(w *holderWatch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if w.isProbing || len(w.requests) == 0 {
+		return
+	}
+	w.isProbing = true
+	go func() { // ends within the timeout
+		isCaughtUp := g.proposer.awaitReadIndex(&Call{}, holderquery.Timeout)
+
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if w.isBehind && isCaughtUp {
+			w.caughtUpAt = g.cfg.Now()
+		}
+		w.isBehind = !isCaughtUp
+		w.isProbing = false
+	}()
 }
 
 func (g *lateGrants) groupByPlace(w *holderWatch) map[queuePlace][]*Lock {

@@ -188,31 +188,37 @@ func TestWaitForADeadHostIsLateOnlyBehindAHolder(t *testing.T) {
 	}
 }
 
-func TestWaitOfACutOffHostIsLateOnlyIfTheFileWasWrittenMeanwhile(t *testing.T) {
-	for _, writeTime := range []string{"never", "before the open", "during the wait"} {
-		t.Run(writeTime, func(t *testing.T) {
+// The cut is too short for the host to lose its leader or its lease.
+func TestWaitOfACutOffHostIsLateOnlyIfAnotherHostUsedTheFile(t *testing.T) {
+	lockOnly := func(r *rig, ino uint64) { r.h.Release(r.lock(ino, queue.PW, 1)) }
+	for name, c := range map[string]struct {
+		beforeCut, duringWait func(r *rig, ino uint64)
+		isLate                bool
+	}{
+		"nobody":                    {},
+		"a write before the cut":    {beforeCut: (*rig).writeUnderLock},
+		"a lock":                    {duringWait: lockOnly, isLate: true},
+		"a write, from cached lock": {beforeCut: lockOnly, duringWait: (*rig).writeUnderLock, isLate: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			bubble(t, func(r *rig) {
 				host2, link := r.start(lockd.Config{Name: "host2"})
 				ino := r.make("/a")
-				runJobIf := func(now string) {
-					faketime.Sleep(briefWait)
-					if now == writeTime {
-						r.writeUnderLock(ino)
-					}
-					faketime.Sleep(briefWait)
+				if c.beforeCut != nil {
+					c.beforeCut(r, ino)
 				}
+				faketime.Sleep(briefWait)
 
-				host2.SetLeader("host1")
 				link.SetPartitioned(true)
-				host2.SetLeader("")
-				runJobIf("before the open")
 				open := r.requestOn(host2, 2, plainOpen(ino)).mustWait()
-				runJobIf("during the wait")
-				faketime.Sleep(longWait)
+				faketime.Sleep(briefWait)
+				if c.duringWait != nil {
+					c.duringWait(r, ino)
+				}
+				faketime.Sleep(2 * time.Second)
 				link.SetPartitioned(false)
-				host2.SetLeader("host1")
 				faketime.Sleep(longWait)
-				r.mustBeLate(host2, open.mustEnd(nil).l, writeTime == "during the wait")
+				r.mustBeLate(host2, open.mustEnd(nil).l, c.isLate)
 			})
 		})
 	}
