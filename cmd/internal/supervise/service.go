@@ -16,21 +16,32 @@ import (
 
 // isService is true if this process is the main process of a service. It then stands in for its
 // command, in both directions; see the package comment.
-var isService = isMainProcess(os.Getpid(), os.Getenv)
+var isService = isMainProcess(ownIdentity(), os.Getenv)
 
 // IsService reports whether this process is the main process of a systemd service.
 func IsService() bool { return isService }
 
+// A processIdentity has the IDs of a process, its parent and its session.
+type processIdentity struct{ pid, parent, session int }
+
+func ownIdentity() processIdentity {
+	session, _ := unix.Getsid(0) // cannot fail for the caller
+	return processIdentity{pid: os.Getpid(), parent: os.Getppid(), session: session}
+}
+
 // isMainProcess reports whether a process with this environment is the main process of a service.
-func isMainProcess(pid int, getenv func(string) string) bool {
+func isMainProcess(p processIdentity, getenv func(string) string) bool {
 	// Only commands such as ExecReload= and ExecStop= get these.
 	if getenv("MAINPID") != "" || getenv("SERVICE_RESULT") != "" {
 		return false
 	}
 	if started := getenv(execPIDVariable); started != "" { // systemd 248 and later
-		return started == strconv.Itoa(pid)
+		return started == strconv.Itoa(p.pid)
 	}
-	return getenv(notifyVariable) != ""
+	// Descendants inherit the socket, but only the main process gets a session from systemd. In a
+	// nested call, the enclosing reaper is the manager.
+	isStartedByManager := p.session == p.pid || getenv("MANAGERPID") == strconv.Itoa(p.parent)
+	return getenv(notifyVariable) != "" && isStartedByManager
 }
 
 // ServiceSignals returns what a unit may send to its main process besides the usual signals, as its

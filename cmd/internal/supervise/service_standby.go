@@ -3,9 +3,13 @@ package supervise
 import (
 	"fmt"
 	"os"
+	"os/signal"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -24,26 +28,54 @@ const (
 // Nor does it send WATCHDOG=1, which would start the watchdog of a service that is still activating,
 // and so cut the command's start short. EXTEND_TIMEOUT_USEC postpones whichever timer is running.
 type Standby struct {
-	ended     chan struct{} // nil unless it has been started
-	extending sync.WaitGroup
+	ended   chan struct{} // nil unless it has been started
+	running sync.WaitGroup
 }
 
 // Start says that the wait for the lock on path begins.
 func (s *Standby) Start(path string) {
 	IgnoreReloads() // the command will read its configuration when it starts
-	manager, isListening := findManager()
-	if !isService || !isListening {
+	if !isService {
 		return
 	}
 	s.ended = make(chan struct{})
-	s.extending.Go(func() { s.extendDeadlines(manager, path) })
+
+	signals := make(chan os.Signal, 16)
+	signal.Notify(signals, unix.SIGCONT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGWINCH)
+	signal.Notify(signals, slices.DeleteFunc(ServiceSignals(), func(sig os.Signal) bool { return sig == unix.SIGABRT })...)
+	if !signal.Ignored(unix.SIGHUP) {
+		signal.Notify(signals, unix.SIGHUP)
+	}
+	s.running.Go(func() { s.obeyStop(signals) })
+
+	if manager, isListening := findManager(); isListening {
+		s.running.Go(func() { s.extendDeadlines(manager, path) })
+	}
+}
+
+// obeyStop ends the wait if the unit is stopped with a KillSignal= that a standby ignores. The
+// extensions would postpone the stop's timeout forever. systemd sends SIGCONT along with the signal
+// for a stop, and not with that for a reload. The two can arrive in either order.
+func (s *Standby) obeyStop(signals chan os.Signal) {
+	defer signal.Stop(signals)
+	var gotContinue, gotOther bool
+	for !gotContinue || !gotOther {
+		select {
+		case <-s.ended:
+			return
+		case sig := <-signals:
+			gotContinue = gotContinue || sig == unix.SIGCONT
+			gotOther = gotOther || sig != unix.SIGCONT
+		}
+	}
+	_ = unix.Kill(os.Getpid(), unix.SIGTERM) // cannot fail for our own process
 }
 
 // End says that the wait is over. It may be called repeatedly.
 func (s *Standby) End() {
 	if s.ended != nil {
 		close(s.ended)
-		s.extending.Wait()
+		s.running.Wait()
 		s.ended = nil
 	}
 }

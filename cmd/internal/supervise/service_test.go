@@ -14,8 +14,18 @@ func TestOnlyTheStartedProcessIsAServicesMainOne(t *testing.T) {
 		"ExecStopPost":            {map[string]string{"SYSTEMD_EXEC_PID": "7", "SERVICE_RESULT": "success"}, false},
 		"ExecStart, older system": {map[string]string{"NOTIFY_SOCKET": "/run/n"}, true},
 	} {
-		if got := isMainProcess(7, func(name string) string { return c.env[name] }); got != c.want {
+		if got := isMainProcess(processIdentity{pid: 7, parent: 6, session: 7}, func(name string) string { return c.env[name] }); got != c.want {
 			t.Errorf("%s: is the main process = %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestInheritedNotifySocketDoesNotMakeAMainProcess(t *testing.T) {
+	child := processIdentity{pid: 7, parent: 6, session: 6}
+	for manager, want := range map[string]bool{"": false, "1": false, "6": true} {
+		env := map[string]string{"NOTIFY_SOCKET": "/run/n", "MANAGERPID": manager}
+		if got := isMainProcess(child, func(name string) string { return env[name] }); got != want {
+			t.Errorf("with MANAGERPID=%s, a child of 6 is the main process = %v, want %v", manager, got, want)
 		}
 	}
 }

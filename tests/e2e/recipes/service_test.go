@@ -18,7 +18,7 @@ inbox.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
 inbox.bind("")
 os.environ["NOTIFY_SOCKET"] = "@" + inbox.getsockname()[1:].decode()
 launcher = 'ulimit -c 0; SYSTEMD_EXEC_PID=$$ WATCHDOG_PID=$$ exec "$@"'
-for number in signal.SIGHUP, signal.SIGTERM, signal.SIGABRT, signal.SIGUSR1:
+for number in signal.SIGHUP, signal.SIGTERM, signal.SIGABRT, signal.SIGUSR1, signal.SIGWINCH, signal.SIGCONT:
     signal.signal(number, lambda number, _: main.send_signal(number))
 main = subprocess.Popen(["sh", "-c", launcher, "sh", *sys.argv[1:]], start_new_session=True)
 exited = os.pidfd_open(main.pid)
@@ -141,6 +141,20 @@ func TestStandbyOutlastsTimeoutsAndReloads(t *testing.T) {
 			mustContain(t, s.awaitExit("service", 0), "STATUS=\n", "result: 0\n")
 		})
 	}
+}
+
+func TestStandbyStopsWhateverTheKillSignal(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.run("lockfs hold /locks/job")
+	for _, signal := range []string{"WINCH", "HUP"} {
+		s.launch("lockfs run /locks/job touch started")
+		s.awaitOutput("service", "STATUS=waiting for the lock")
+		s.signal(signal)
+		s.signal("CONT")
+		mustContain(t, s.awaitExit("service", 0), "result: -15\n")
+	}
+	s.fails("test -e started")
 }
 
 func TestServerBehindAScriptGetsToStop(t *testing.T) {
