@@ -32,7 +32,14 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 			return err
 		}
 	}
-	return j.checkMayStart(fd, file, j.now())
+
+	// The listing of holders can lag. Only the lock itself proves that a run has left no outcome.
+	err = j.checkMayStart(file, j.now())
+	isDoubtful := errors.Is(err, errHasRun) && j.periodRun.Outcome == job.Unknown && j.lastRun.WouldRecordEnd()
+	if isDoubtful {
+		return nil
+	}
+	return err
 }
 
 // readLatest reads the file of a job that seems to have a run in this period. Such a call may end
@@ -60,7 +67,8 @@ func (j *periodicJob) readLatest(fd int, last job.Status) (job.File, error) {
 // If the error is errRunning, the caller should poll for the outcome instead of queuing for the
 // lock. A queued request would count as a long wait in the metrics, and would trigger the holder's
 // --on-blocking signal.
-func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error {
+func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
+	wasWaiting := j.periodRun.Outcome == job.Running
 	j.lastRun, j.periodRun = file.Status(), job.Run{}
 	j.recentRuns, _ = file.Runs() // without a history, the last run and the last success decide
 
@@ -70,6 +78,12 @@ func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error 
 			Do: "give the job a file of its own, or empty this one: true >" + j.path}
 	}
 	switch periods := j.period.Since(start.StartTime, j.calledAt); {
+	case wasWaiting && !j.lastRun.LastRun.StartTime.IsZero() && start.StartTime.IsZero():
+		// The job was reset as soon as the awaited run had ended. That is meant for a later call.
+		j.periodRun = j.lastRun.LastRun
+		if !j.retriesFailed || !j.periodRun.Outcome.IsFailure() {
+			return errHasRun
+		}
 	case start.StartTime.IsZero(), periods > 0:
 	case j.period.Since(start.StartTime, now) < -1:
 		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
@@ -78,7 +92,7 @@ func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error 
 	case periods < 0 && j.hasMissedPeriod(now):
 		return errPeriodOver
 	default:
-		err = j.checkUsedPeriod(fd, file, j.retriesFailed && periods == 0)
+		err = j.checkUsedPeriod(file, j.retriesFailed && periods == 0)
 	}
 
 	hasMoreToDo := err == nil || errors.Is(err, errRunning)
@@ -89,24 +103,20 @@ func (j *periodicJob) checkMayStart(fd int, file job.File, now time.Time) error 
 }
 
 // checkUsedPeriod is checkMayStart for a period that already has a run.
-func (j *periodicJob) checkUsedPeriod(fd int, file job.File, mayRepeatFailure bool) (err error) {
-	if j.periodRun, err = j.findPeriodRun(fd, file); err != nil {
+func (j *periodicJob) checkUsedPeriod(file job.File, mayRepeatFailure bool) error {
+	j.periodRun = j.findPeriodRun(file)
+	if !bytes.Equal(file.Value, j.unconfirmedValue) {
+		j.unconfirmedValue = nil // another call has used the period
+	}
+	if err := j.checkIsSameJob(); err != nil {
 		return err
 	}
+
 	if mayRepeatFailure && j.periodRun.Outcome.IsFailure() {
 		if file.IsLocked { // by the next attempt, or by what is left of the last one
 			return errRunning
 		}
 		return nil
-	}
-
-	if j.unconfirmedValue != nil && bytes.Equal(file.Value, j.unconfirmedValue) {
-		return errHasRun
-	}
-	j.unconfirmedValue = nil // another call has used the period
-
-	if err := j.checkIsSameJob(); err != nil {
-		return err
 	}
 	if j.periodRun.Outcome != job.Running {
 		return errHasRun
@@ -128,29 +138,18 @@ func (j *periodicJob) isCalledBy(run job.Run) bool {
 }
 
 // findPeriodRun returns the run that has used up this call's period. That is the last one, unless a
-// host whose clock is ahead has already started the next period's. Its outcome is Running as long as
-// another one may still be recorded.
-func (j *periodicJob) findPeriodRun(fd int, file job.File) (job.Run, error) {
+// host whose clock is ahead has already started the next period's.
+func (j *periodicJob) findPeriodRun(file job.File) job.Run {
 	isOfPeriod := func(r job.Run) bool { return j.period.Since(r.StartTime, j.calledAt) == 0 }
 	if i := slices.IndexFunc(j.recentRuns, isOfPeriod); i >= 0 && !j.isLastRunInPeriod() {
-		return j.recentRuns[i], nil
+		return j.recentRuns[i]
 	}
 
 	run := j.lastRun.Run(j.lastRun.Outcome)
-	switch {
-	case run.Outcome == job.Interrupted && file.IsLocked && isListedAsRunning(j.path):
+	if run.Outcome == job.Interrupted && file.IsLocked && isListedAsRunning(j.path) {
 		run.Outcome = job.Running
-	case run.Outcome == job.Unknown && j.lastRun.WouldRecordEnd():
-		// Either the command has released its lock early, or the run is one of a restored snapshot.
-		restoredAt, err := readRestoreTime(fd)
-		if err != nil {
-			return run, exit.Of("run", j.path, err)
-		}
-		if run.StartTime.After(restoredAt) {
-			run.Outcome = job.Running
-		}
 	}
-	return run, nil
+	return run
 }
 
 // isListedAsRunning asks the daemon whether a job is running. Its file alone cannot tell, because an
@@ -168,7 +167,7 @@ func isListedAsRunning(path string) bool {
 }
 
 // checkIsSameJob returns an error if the last run belongs to another job. This call's command would
-// then never run, and that run's success would pass for its own.
+// then never run, or the success of one job would pass for that of the other.
 func (j *periodicJob) checkIsSameJob() error {
 	last := j.lastRun
 	text := "skipped: the job was started " + j.describeStart(last.Start)
@@ -178,7 +177,8 @@ func (j *periodicJob) checkIsSameJob() error {
 		e.What = fmt.Sprintf("%s, but with the period %s, not %v", text, last.Period, j.period)
 	case last.HasOtherCommand(hostName(j.path), j.commandChecksum()):
 		e.What = text + ", but with another command"
-		e.Do += "; if the arguments vary, as with $(date), let the job expand them: -c 'COMMAND'"
+		e.Do += "; if the arguments vary, as with $(date), let the job expand them: -c 'COMMAND'" +
+			"; if you have changed the job: " + resetCommand(j.path)
 	default:
 		return nil
 	}

@@ -40,7 +40,7 @@ func (j *periodicJob) skipResult() error {
 	case j.lastRun.NoFork:
 		e.What = text + " with -F, which records no outcome"
 	default:
-		e.What = text + ", and no outcome was recorded"
+		e.What = text + ", and no outcome was recorded while it had the lock"
 	}
 	return e
 }

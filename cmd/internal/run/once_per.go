@@ -130,8 +130,8 @@ func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) 
 	}
 	if binary, err = j.startUnderLock(h); err != nil {
 		j.options.outage.releaseKey()
-		// A plain close invalidates the value. That is right only if our start may be recorded,
-		// because other calls would wait for its outcome. The release fails if the lock was lost.
+		// A plain close invalidates the value. That is right only if our start may be recorded, which
+		// then counts as interrupted. The release fails harmlessly if the lock was lost.
 		if j.unconfirmedValue == nil {
 			_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
 		}
@@ -151,7 +151,7 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	}
 
 	now := j.now()
-	if err := j.checkMayStart(fd, file, now); err != nil {
+	if err := j.checkMayStart(file, now); err != nil {
 		return "", err
 	}
 	if err := j.checkRestore(fd, file); err != nil {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -19,8 +20,11 @@ import (
 // its stored output must come from the last one.
 func failJob(p *process) error {
 	file, code := filepath.Join(p.lockDir, p.name), 100+p.steps%25
+	if err := os.Setenv("JOB_CODE", strconv.Itoa(code)); err != nil { // a retry must have the same arguments
+		return err
+	}
 	printed, err := lockfsOutput("run", "-n", "--once-per", "month", "--retry-failed", "--keep-output", file,
-		"sh", "-c", `printf $0; exit $0`, strconv.Itoa(code))
+		"sh", "-c", `printf $JOB_CODE; exit $JOB_CODE`)
 	switch failure, hasExited := errors.AsType[*exec.ExitError](err); {
 	case !hasExited:
 		return fmt.Errorf("the job has not failed: %v", err)

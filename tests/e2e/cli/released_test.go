@@ -32,6 +32,11 @@ var corrections = []correction{
 		new:    "$ lockfs jobs --reset /locks/backup",
 		reason: "Emptying a job's file neither lets it run again nor clears its failure",
 	},
+	{
+		old:    "$ lockfs run --once-per 1d --retry-failed /locks/export -- true",
+		new:    "$ lockfs jobs --reset /locks/export\n$ lockfs run --once-per 1d /locks/export -- true",
+		reason: "exits with code 65 if its host has run another command",
+	},
 }
 
 func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {

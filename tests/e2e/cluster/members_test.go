@@ -124,7 +124,7 @@ func TestMembers(t *testing.T) {
 		}
 		name, rest := harness.HostName(dead), h[c.Leader()]
 		jobs := h[dead].Shell(t)
-		jobs.MustRun(`job() { $BIN run --once-per month --retry-failed --keep-output $M/job sh -c "$1"; }`)
+		jobs.MustRun(`job() { STEP=$1 $BIN run --once-per month --retry-failed --keep-output $M/job sh -c 'eval "$STEP"'; }`)
 		jobs.MustExit(3, `job 'echo no route to db; exit 3'`)
 		jobs.MustRun(`job ": >$T/started; exec sleep 600" &>/dev/null &`)
 		jobs.WaitUntil(`test -e $T/started`)

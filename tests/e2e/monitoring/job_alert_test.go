@@ -46,8 +46,8 @@ func TestPrometheusAlertsOnJobs(t *testing.T) {
 		t.Errorf("the alert's command printed:\n%s\nwant only the jobs that need attention", list)
 	}
 
-	d.MustRunScript(t, `cd $M; $BIN jobs --reset overdue
-		for job in failed interrupted overdue; do $BIN run --once-per month --retry-failed $job true || exit; done`)
+	d.MustRunScript(t, `cd $M
+		for job in failed interrupted overdue; do $BIN jobs --reset $job && $BIN run --once-per month $job true || exit; done`)
 	fixture.Eventually(t, "the end of the alerts", func() bool { return len(firingJobStates(t, prometheus)) == 0 })
 }
 

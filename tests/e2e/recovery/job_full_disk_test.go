@@ -20,5 +20,5 @@ func TestJobThatFillsTheDiskRecordsItsFailure(t *testing.T) {
 	sh.MustExit(3, `$BIN run --once-per month $M/backup sh -c 'cat /dev/zero >$archive; while setfattr -n user.a $M/probe; do sleep 0.05; done; exit 3'`)
 	sh.MustRun("$BIN jobs $M | grep '^/backup  *failed .* 3 ' && rm $archive")
 	sh.WaitUntil("setfattr -n user.a $M/probe")
-	sh.MustRun("$BIN run --once-per month --retry-failed $M/backup true && $BIN jobs --history $M/backup | grep 'failed (exit 3)'")
+	sh.MustRun("$BIN jobs --reset $M/backup && $BIN run --once-per month $M/backup true && $BIN jobs --history $M/backup | grep 'failed (exit 3)'")
 }

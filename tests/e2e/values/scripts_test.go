@@ -192,9 +192,10 @@ func TestWritesGoWhereTheyAreAimed(t *testing.T) {
 			`for i in 1 2; do $BIN run --once-per month job -c 'echo note >>"$LOCKFS_PATH@pw,held"'; done; tail -n +2 job`,
 			"note"},
 		{"failed job with a note",
-			`fails $BIN run --once-per month job -c 'echo note >>"$LOCKFS_PATH@pw,held"; exit 3'
+			`command='echo note >>"$LOCKFS_PATH@pw,held"; test "$RETRY" && echo retried'
+			fails $BIN run --once-per month job -c "$command"
 			$BIN jobs --check --quiet job >/dev/null || echo reported
-			$BIN run --once-per month --retry-failed job echo retried`,
+			RETRY=1 $BIN run --once-per month --retry-failed job -c "$command"`,
 			"reported retried"},
 		{"record of a job",
 			`$BIN run --once-per 1d job -c 'true >"$LOCKFS_PATH@pw,held" || echo refused'; test -s job`,
