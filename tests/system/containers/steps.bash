@@ -169,12 +169,14 @@ test_mount_point_volume() {
 test_daemon_container() {
 	podman rm --all --force --time 0
 	systemctl stop lockfs
+	lockfs keygen /root/cluster.secret
 	setsid --fork lockfs mount --name other --voters 1 --bind 127.0.0.2:7420 --data-dir /root/other-data \
-		--protect-mount-point=false --mkdir /root/other >>"$dir/daemon.log" 2>&1
+		--secret-file /root/cluster.secret --protect-mount-point=false --mkdir /root/other >>"$dir/daemon.log" 2>&1
 	await lockfs ready --data-dir /root/other-data
 
+	local joining='--env LOCKFS_JOIN=127.0.0.2 --env LOCKFS_SECRET_FILE=/secret --volume /root/cluster.secret:/secret:ro'
 	eval "$(block_of_page 'The daemon in a container' sh |
-		sed "s,oci-archive:[^ ]*,oci-archive:$daemon_image,; s/--network host/& --env LOCKFS_JOIN=127.0.0.2/")"
+		sed "s,oci-archive:[^ ]*,oci-archive:$daemon_image,; s,--network host,& $joining,")"
 	await podman exec lockfs lockfs ready
 	await fails grep default-fence-gap /locks/.lockfs/status
 

@@ -33,16 +33,17 @@ daemon_pid() { show lockfs MainPID; }
 # is_new_daemon PID succeeds if a daemon other than PID is ready.
 is_new_daemon() { has lockfs ActiveState active && [ "$(daemon_pid)" != "$1" ] && on lockfs ready; }
 
-# settings N prints the settings of the Nth host. The machine is the first.
+# settings N DIR prints the settings of the Nth host. The machine is the first. The hosts cannot read
+# each other's data directories, so they share a secret, which is in DIR.
 settings() {
 	printf '%s\n' "name = 'host$1'" "bind = '127.0.0.$1:7420'" "join = ['127.0.0.1', '127.0.0.2', '127.0.0.3']" \
-		"session-ttl = '20s'"
+		"session-ttl = '20s'" "secret-file = '$2/cluster.secret'"
 }
 
 start_peers() {
 	local n
 	for n in 2 3; do
-		settings $n >"$dir/peers/$n.toml"
+		settings $n "$dir/peers" >"$dir/peers/$n.toml"
 		"$dir/peers/lockfs" mount --config "$dir/peers/$n.toml" --data-dir "$dir/peers/data$n" --mkdir /run/host$n \
 			>>"$dir/peers/$n.log" 2>&1 &
 		echo $! >"$dir/peers/$n.pid"
@@ -100,7 +101,9 @@ test_install() {
 	install_version earlier
 	has lockfs UnitFileState disabled
 	has lockfs ActiveState inactive
-	{ settings 1; echo "drain = '2m'"; } >"$root/etc/lockfs/lockfs.toml"
+	on lockfs keygen /root/cluster.secret
+	cp "$root/root/cluster.secret" "$dir/peers"
+	{ settings 1 /root; echo "drain = '2m'"; } >"$root/etc/lockfs/lockfs.toml"
 	start_peers
 	type_from $membership_page 'systemctl enable'
 	await prints 'waiting to join' show lockfs StatusText
@@ -183,11 +186,11 @@ test_stop_in_reload() {
 }
 
 test_bad_settings() {
-	echo "gossip-key-file = '/missing'" >>"$root/etc/lockfs/lockfs.toml"
+	on mv /root/cluster.secret /root/moved.secret
 	keeps_daemon fails type_from $install_page 'systemctl reload'
-	keeps_daemon prints 'lockfs: reload: mount --gossip-key-file' install_version present
+	keeps_daemon prints 'lockfs: reload: mount --secret-file' install_version present
 	keeps_daemon exits 66 on lockfs reload
-	sed -i '$d' "$root/etc/lockfs/lockfs.toml"
+	on mv /root/moved.secret /root/cluster.secret
 	echo "of-a-later-version = 'true'" >"$root/etc/lockfs/lockfs.cluster.toml" # as after a downgrade
 	keeps_daemon prints of-a-later-version install_version present
 	rm "$root/etc/lockfs/lockfs.cluster.toml"
