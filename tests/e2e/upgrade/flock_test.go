@@ -14,7 +14,7 @@ import (
 func TestGuardedJobRunsOnceInAMixedCluster(t *testing.T) {
 	t.Parallel()
 	const job = `( flock -n 9 || { echo busy; exit; }; echo ran; until rmdir $M/finish 2>/dev/null; do sleep 0.05; done ) 9>$M/job`
-	c := harness.PrepareCluster(t, harness.ClusterOptions{})
+	c := harness.PrepareCluster(t, harness.ClusterOptions{SharesSecret: true}) // or the new hosts would refuse the old one
 	c.Hosts[0].SetProgram(released.Last.BuildProgram(t))
 	startTogether(c, c.Hosts)
 	old, current, failing := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t), c.Hosts[2]
