@@ -48,6 +48,9 @@ func accessOf(pid uint32, file File) writeAccess {
 	return readAccess(liveThread(pid), file, always)
 }
 
+// alwaysSearched is how many of a thread's descriptors readAccess inspects in any case.
+const alwaysSearched = 340
+
 // readAccess inspects a thread's descriptors, and asks searchesAll if there are hundreds. It cannot
 // tell two opens of one file apart, but only one of them has the write lock.
 func readAccess(thread uint32, file File, searchesAll func() bool) writeAccess {
@@ -59,12 +62,17 @@ func readAccess(thread uint32, file File, searchesAll func() bool) writeAccess {
 
 	access := noAccess
 	var list [8192]byte
-	for block := 0; ; block++ {
+	// Count descriptors rather than reads, because a signal to the daemon cuts a read short.
+	for count := 0; ; {
 		n, _ := unix.ReadDirent(dir, list[:]) // fails if the thread has exited
-		if n <= 0 || (block == 1 && !searchesAll()) {
+		if n <= 0 {
 			return access
 		}
 		for _, fd := range appendNumbers(nil, list[:n]) {
+			if count == alwaysSearched && !searchesAll() {
+				return access
+			}
+			count++
 			found := readAccessThrough(thread, dir, strconv.FormatUint(uint64(fd), 10), file)
 			if found == unknownAccess || found == lastingAccess {
 				return found
