@@ -68,7 +68,6 @@ var differences = []difference{
 		test: "TestCommandBehavesAsUnderFlock", reason: "lockfs run names the processes that keep its lock",
 		file: "tests/e2e/run/healthy_test.go",
 		replacements: map[string]string{
-			"run $M/a -c '(read l <go; echo alive >done) &'; code":                        "run -q $M/a -c '(read l <go; echo alive >done) &'; code",
 			"run $M/a -c '(read l <go; echo alive >done) &'; $BIN revoke $M/a >/dev/null": "run -q $M/a -c '(read l <go; echo alive >done) &'; $BIN revoke $M/a &>/dev/null",
 		},
 	},
