@@ -42,6 +42,41 @@ var differences = []difference{
 		},
 	},
 	{
+		test: "TestScripts/majority", reason: "without a quorum, a snapshot needs --data-dir",
+		file:         "tests/e2e/cli/testdata/majority.txtar",
+		replacements: map[string]string{"save --mount host3/m again.snap": "save --data-dir host3/data again.snap"},
+	},
+	{
+		test: "TestScripts/secrets", reason: "a retry must have the job's command",
+		file:         "tests/e2e/cli/testdata/secrets.txtar",
+		replacements: map[string]string{`-c "echo secret of $1; exit 1"`: `-c 'echo secret of $(id -u); exit 1'`},
+	},
+	{
+		test: "TestScripts/refusals", reason: "a skipped call must have the job's command",
+		file:         "tests/e2e/cli/testdata/refusals.txtar",
+		replacements: map[string]string{"$M/job false 2>&1": "$M/job true 2>&1"},
+	},
+	{
+		test: "TestScripts/everyday", reason: "a skipped call waits for the job's outcome",
+		file: "tests/e2e/cli/testdata/everyday.txtar",
+		replacements: map[string]string{
+			"sh -c 'echo runs; until [ -e ended ]; do sleep 0.05; done'": "echo runs",
+			"forget the record: true >":                                  "forget the record: lockfs jobs --reset ",
+		},
+	},
+	{
+		test: "TestPageSaysWhatIsWrong", reason: "emptying a job's file does not reset it",
+		file:         "tests/e2e/cli/page_cluster_test.go",
+		replacements: map[string]string{"do true >$M/backup;": "do echo >$M/backup;"},
+	},
+	{
+		test: "TestValuesPageWithBusyBox", reason: "a killed step does not discard the output of a group",
+		file: "cmd/manual/values.md",
+		replacements: map[string]string{
+			`{ echo KEEP_DAYS=3; sh -c "kill \$\$"; } >`: `(set -e; echo KEEP_DAYS=3; sh -c "kill \$\$") >`,
+		},
+	},
+	{
 		test: "TestScripts/services", reason: "Go 1.26 escapes U+FFFD in JSON",
 		file:         "tests/e2e/cli/testdata/services.txtar",
 		replacements: map[string]string{`"since":"[^"]+"/…/g'`: `"since":"[^"]+"/…/g; s/\\ufffd/�/'`},
@@ -55,9 +90,15 @@ var differences = []difference{
 		test: "TestScripts/reentrant", reason: "run names the processes that keep its lock, and revoke those that must end",
 		file: "tests/e2e/cli/testdata/reentrant.txtar",
 		replacements: map[string]string{
-			"run $m/a lockfs run --reentrant $m/a -c '(read": "run -q $m/a lockfs run --reentrant $m/a -c '(read",
-			"exec 2>&1\n": "exec > >(grep -v 'the next holder starts after') 2>&1\n",
+			"run $m/a lockfs run --reentrant $m/a -c '(read":                 "run -q $m/a lockfs run --reentrant $m/a -c '(read",
+			"revoke $m/a >/dev/null\nwait $job; echo \"exit code $?\"\ncode": "revoke $m/a &>/dev/null\nwait $job; echo \"exit code $?\"\ncode",
+			"revoke $m/a >/dev/null\nwait $job; echo \"exit code $?\"\ncat":  "revoke $m/a &>/dev/null\nwait $job; echo \"exit code $?\"\ncat",
 		},
+	},
+	{
+		test: "TestScripts/reentrant", reason: "the default fence terminates a script that does not listen",
+		file:         "tests/e2e/cli/testdata/reentrant.txtar",
+		replacements: map[string]string{"shell's lock\"\nexec 9<$m/a@ex\n": "shell's lock\"\nexec 9<$m/a@ex,notice\n"},
 	},
 	{
 		test: "TestScripts/revoke", reason: "revoke names the fence's victims",
@@ -194,7 +235,12 @@ var obsoleteTests = map[string][]string{
 		"TestWritesAreCommittedOrMarked/killed_command_in_a_group", "TestWritesAreCommittedOrMarked/unlock_after_a_killed_child",
 		"TestValuesFollowTheModel",
 	},
-	"it expects inotify events after IN_IGNORED": {"TestWatcherHearsThatABusyMountIsGone"},
+	"they give one job several commands, or expect no wait for its outcome": {
+		"TestScripts/jobs", "TestScripts/job_", "TestScripts/retry", "TestWaitingRetryFailsIfItsPeriodNeverSucceeded",
+	},
+	"it expects a restore to hold back a job that has never run": {"TestJobWaitsForAnOperatorAfterARestore"},
+	"it expects a member in maintenance to be shown as up":       {"TestPageShowsServices"},
+	"it expects inotify events after IN_IGNORED":                 {"TestWatcherHearsThatABusyMountIsGone"},
 	"they test the alias options of 0.12's packages": {
 		"TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral", "TestDaemonWarnsOnceOfADirectoryWithEmptyFiles",
 		"TestAliasMakesOnlyAnEmptyDirectoryEphemeral", "TestOlderSettingReplacesKeysOnlyIfNoValueIsLost",
