@@ -132,7 +132,7 @@ func TestGuardedJobRunsOnceAfterAFailure(t *testing.T) {
 
 			c.Hosts[failed].Pause(t)
 			jobs := []*harness.Pending{first.Start(guardedJob), second.Start(guardedJob)}
-			observer.WaitUntil("ls $M/.lockfs/held/job")
+			observer.WaitUntil("ls $M/.lockfs/held/job | grep -q .")
 			awaitWaiters(observer, "job", 1)
 			jobs[0].MustWait(timeToBeLate)
 			observer.MustRun("mkdir $M/finish")

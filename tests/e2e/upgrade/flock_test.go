@@ -23,9 +23,9 @@ func TestGuardedJobRunsOnceInAMixedCluster(t *testing.T) {
 	runOnBoth := func(first, second *harness.Shell) {
 		t.Helper()
 		running := first.Start(job)
-		observer.WaitUntil("ls $M/.lockfs/held/job || ls $M/.lockfs/waiting/job")
+		observer.WaitUntil("ls $M/.lockfs/held/job | grep -q . || ls $M/.lockfs/waiting/job | grep -q .")
 		skipping := second.Start(job)
-		observer.WaitUntil("ls $M/.lockfs/held/job && ls $M/.lockfs/waiting/job")
+		observer.WaitUntil("ls $M/.lockfs/held/job | grep -q . && ls $M/.lockfs/waiting/job | grep -q .")
 		skipping.MustWait(1500 * time.Millisecond) // it asks for the holder meanwhile
 		observer.MustRun("mkdir $M/finish")
 		got := strings.TrimSpace(running.Wait().Out) + ", " + strings.TrimSpace(skipping.Wait().Out)
