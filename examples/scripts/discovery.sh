@@ -46,7 +46,7 @@ follows() { # COUNT: sends requests until nginx has that many replicas
 }
 
 sed "s|/etc/nginx|$work|g; s|listen |&$net.9:|" "$recipe/web.conf" | configure proxy
-sed "s|/etc/nginx|$work|g; s|/run/nginx.pid|$work/proxy/pid|" "$recipe/write-upstreams" >"$work/write-upstreams"
+sed "s|/etc/nginx|$work|g; s|/run/nginx.pid|$work/proxy/pid|g" "$recipe/write-upstreams" >"$work/write-upstreams"
 "$work/proxy/nginx" &
 started=$!
 until [ -s "$work/proxy/pid" ]; do kill -0 $!; sleep 0.05; done
