@@ -9,7 +9,7 @@
 // asks for the holders while the request waits. If it cannot ask, it goes by the replicated state:
 //
 //   - For a host that does not answer, that host's reports count.
-//   - For the time in which this host was cut off, a grant to another host counts. So does a commit
+//   - For the time in which this host had no quorum, a grant to another host counts. So does a commit
 //     of the file's value, which the holder of `9>FILE` makes even if its host had the lock cached.
 //
 // A holder whose own try-lock is refused runs no job. If it counted, loops that reopen the file
@@ -76,7 +76,7 @@ type holderWatch struct {
 	// startedAt is when the pause last began to grow.
 	startedAt int64
 	// isBehind is set from a probe that the leader did not answer until one that it does. A host
-	// that is cut off takes seconds to lose its leader, and can miss a whole job meanwhile.
+	// in a partition takes seconds to lose its leader, and can miss a whole job meanwhile.
 	isBehind  bool
 	isProbing bool
 	// caughtUpAt is when isBehind was last cleared.

@@ -235,7 +235,7 @@ func shouldRevokeUntilGone(l control.Lock, err error) bool {
 }
 
 // findHolders returns the locks that are held on the resource and for which isMeant returns true. It
-// fails on a host that is cut off, whose listing says nothing about who holds the lock.
+// fails on a partitioned host, whose listing says nothing about who holds the lock.
 //
 // An empty listing can be misleading. The file system may have been unmounted, or a lock may have
 // been between two holders. If findHolders finds nothing, it therefore checks that the daemon is

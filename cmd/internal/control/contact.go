@@ -27,7 +27,7 @@ const contactPollInterval = 100 * time.Millisecond
 // DescribeStaleView brings the daemon's copy of the state up to date, and returns "". If it cannot,
 // it says why the daemon's answers may be out of date. Call it before reading them.
 //
-// A host takes seconds to notice that it is cut off, so its status alone would not do. The call
+// A host takes seconds to notice a partition, so its status alone would not do. The call
 // waits until the leader answers, or until the status shows a reason. It also returns "" if the
 // daemon cannot be queried.
 func (m Mount) DescribeStaleView() string {

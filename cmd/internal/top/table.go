@@ -44,7 +44,7 @@ func (r *sample) summary() string {
 	if r.hasNoLease {
 		locks = "locks unknown: no lease"
 	} else if r.staleReason != "" {
-		locks = "cut off; last known: " + locks
+		locks = "no quorum; last known: " + locks
 	}
 	return fmt.Sprintf("%s  %d of %d hosts alive, leader %s  %s", r.time.Format(time.TimeOnly), alive, len(r.hosts), leader, locks)
 }
